@@ -94,7 +94,7 @@ impl Drop for ActorThread {
         if let Some(thread) = self.thread.take().filter(|own| own.thread().id() != thread::current().id())
             && thread.join().is_err()
         {
-            tracing::error!(target: "actors::control", "the control thread has panicked");
+            tracing::error!("the control thread has panicked");
         }
     }
 }

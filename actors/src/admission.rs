@@ -13,10 +13,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::NodeId;
-use protocol::client::CallWork;
-use protocol::state::{Answer, Join, Operation, Refused, TokenHash, WorkerKey, WorkerList};
-use security::{IssuedCredentials, Keyring, audit, unix_time, worker_id};
+use tenure_protocol::NodeId;
+use tenure_protocol::client::CallWork;
+use tenure_security::{IssuedCredentials, Keyring, audit, unix_time, worker_id};
+use tenure_state::{Answer, Join, Operation, Refused, TokenHash, WorkerKey, WorkerList};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::client::ClientHandle;

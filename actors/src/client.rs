@@ -1,6 +1,6 @@
 //! The actor that drives the client, and the handle through which the application makes calls.
 //!
-//! The client itself is a state machine in `protocol::client`. `ClientHandle::ask` numbers a call and sends it to the
+//! The client itself is a state machine in `tenure_protocol::client`. `ClientHandle::ask` numbers a call and sends it to the
 //! actor. `ClientActor::step` passes it to the state machine, and returns the result when the event `Completed`
 //! arrives. To *keep* a session is to open it and renew it until it ends.
 //!
@@ -15,12 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use protocol::SessionId;
-use protocol::client::{CALLS_MAX, CallError, CallWork, Client as Machine, Consistency, Input, SessionLoss, Validity};
-use protocol::effects::Event;
-use protocol::state::{Answer, ClientEnd, ClientProcess, OpenSession, Operation, Query};
-use protocol::version::Version;
 use ractor::ActorCell;
+use tenure_protocol::SessionId;
+use tenure_protocol::client::{
+    CALLS_MAX, CallError, CallWork, Client as Machine, Consistency, Input, SessionLoss, Validity,
+};
+use tenure_protocol::effects::Event;
+use tenure_protocol::version::Version;
+use tenure_state::{Answer, ClientEnd, ClientProcess, OpenSession, Operation, Query};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
@@ -106,7 +108,7 @@ impl ClientHandle {
             }
         }
         let work = if self.can_name_process.load(Ordering::Relaxed) {
-            let host = platform::host_name().unwrap_or_default();
+            let host = tenure_platform::host_name().unwrap_or_default();
             CallWork::KeepFor(ClientProcess { host, pid: Some(std::process::id()) }, opening)
         } else {
             CallWork::Keep(opening)

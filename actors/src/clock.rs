@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::{Nanos, UnixTime};
+use tenure_protocol::{Nanos, UnixTime};
 
 /// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
 /// the same time.
@@ -96,7 +96,7 @@ impl Rated {
 #[inline]
 #[must_use]
 pub fn now() -> Nanos {
-    Nanos(u64::try_from(platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
+    Nanos(u64::try_from(tenure_platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
 }
 
 /// Returns the milliseconds since 1970 by the wall clock. No lease or fencing token may depend on it.

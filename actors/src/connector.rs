@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use protocol::effects::{LocalInput, Part};
-use protocol::link_plan::LinkPlan;
-use protocol::sorting::CollectTree as _;
-use protocol::{Incarnation, NodeId, replica};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tenure_protocol::effects::{LocalInput, Part};
+use tenure_protocol::link_plan::LinkPlan;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::{Incarnation, NodeId, replica};
 use tokio::sync::watch;
 
 use crate::fatal::Fatal;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use platform::SleepAwareTimer;
-use protocol::Nanos;
+use tenure_platform::SleepAwareTimer;
+use tenure_protocol::Nanos;
 
 use crate::clock::Clock;
 
@@ -39,7 +39,7 @@ impl DeadlineTimer {
     pub(crate) fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
         let has_fired = Arc::new(AtomicBool::new(false));
         let fired_flag = has_fired.clone();
-        let timer = platform::system().timer(Box::new(move || {
+        let timer = tenure_platform::system().timer(Box::new(move || {
             fired_flag.store(true, Ordering::Relaxed);
             ring();
         }))?;

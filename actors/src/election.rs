@@ -16,12 +16,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use protocol::effects::{Event, LocalInput, MasterAuthority, Part, Role};
-use protocol::history::History;
-use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
-use protocol::state::{Outlook, State, WorkerList};
-use protocol::{ClusterId, Epoch, NodeId};
-use security::audit;
+use tenure_protocol::effects::{Event, LocalInput, MasterAuthority, Part, Role};
+use tenure_protocol::history::History;
+use tenure_protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
+use tenure_protocol::{ClusterId, Epoch, NodeId};
+use tenure_security::audit;
+use tenure_state::{Outlook, State, WorkerList};
 use tokio::sync::{oneshot, watch};
 
 use crate::archive::ArchiveHandle;
@@ -198,7 +198,7 @@ impl ElectionActor {
             metrics::counter!("tenure_elections_won_total").increment(1);
         }
         for line in self.driver.machine.take_warnings() {
-            tracing::warn!(target: "actors::election", "{line}");
+            tracing::warn!("{line}");
         }
         for node in self.driver.machine.take_other_histories() {
             self.views.links.refuse_history(node);
@@ -226,7 +226,7 @@ impl ElectionActor {
         match builder.spawn(move || receiver.into_iter().for_each(run_in_thread)) {
             Ok(_) => assert!(sender.send(errand).is_ok(), "the thread waits for its errand"),
             Err(error) => {
-                tracing::warn!(target: "actors::election", %error, "no thread for a heavy entry: heartbeats wait for it");
+                tracing::warn!(%error, "no thread for a heavy entry: heartbeats wait for it");
                 run(errand);
             }
         }
@@ -269,7 +269,6 @@ impl Views {
         match event {
             Event::Role { role, epoch, leader } => {
                 tracing::info!(
-                    target: "actors::election",
                     ?role, %epoch, leader = leader.map(tracing::field::display),
                     "role changed"
                 );
@@ -282,7 +281,6 @@ impl Views {
             }
             Event::Founded(genesis) => {
                 tracing::info!(
-                    target: "actors::election",
                     cluster = %genesis.cluster, voters = genesis.voters.len(),
                     "in a cluster"
                 );
@@ -291,7 +289,7 @@ impl Views {
             }
             Event::Removed => self.mastership.send_modify(|view| view.is_removed = true),
             Event::Part(part) => {
-                tracing::info!(target: "actors::election", ?part, "place in the log changed");
+                tracing::info!(?part, "place in the log changed");
                 self.mastership.send_modify(|view| view.part = part);
             }
             Event::Authority(authority) => {
@@ -303,7 +301,7 @@ impl Views {
                 });
             }
             Event::Warning(line) => tracing::warn!("{line}"),
-            Event::Note(line) => tracing::info!(target: "actors::election", "{line}"),
+            Event::Note(line) => tracing::info!("{line}"),
             Event::Fatal(why) => self.fatal.raise(why),
             Event::Yielded { cluster } => self.fatal.raise(self.yield_note.write(cluster)),
             Event::Violation(violation) => self.violations.report(*violation),

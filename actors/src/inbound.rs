@@ -1,7 +1,7 @@
 //! Passes events and messages from the links to the state machines.
 //!
 //! Each process runs one such loop. It takes the events of all links from one inbox: a message has arrived, a link has
-//! opened or closed, or a peer seems to be dead. `protocol::route` decides which state machines need an event, and
+//! opened or closed, or a peer seems to be dead. `tenure_protocol::route` decides which state machines need an event, and
 //! `Outbound::deliver` puts it into their mailboxes. The messages of sharded actors go to the router instead. The
 //! *connector* is the actor that decides which nodes to dial.
 //!
@@ -18,14 +18,14 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use protocol::client::{self, Request, Response};
-use protocol::effects::LocalInput;
-use protocol::message::Body;
-use protocol::permission::{self, SenderKind};
-use protocol::state::{Answer, Refused};
-use protocol::version::Version;
-use protocol::{ClusterId, NodeId, replica, route};
 use ractor::ActorRef;
+use tenure_protocol::client::{self, Request, Response};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::message::Body;
+use tenure_protocol::permission::{self, SenderKind};
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterId, NodeId, replica, route};
+use tenure_state::{Answer, Refused};
 use tokio::sync::{Notify, watch};
 
 use crate::connector;
@@ -96,7 +96,6 @@ pub(crate) async fn run(
                 Err(error) => {
                     metrics::counter!("tenure_messages_malformed_total").increment(1);
                     tracing::debug!(
-                        target: "actors::gateway",
                         from = %peer.node, %error,
                         "a message could not be read"
                     );
@@ -104,7 +103,7 @@ pub(crate) async fn run(
             },
             LinkEvent::Older { peer, speaks } => {
                 if speaks < Version::FLOOR {
-                    tracing::warn!(target: "actors::gateway", peer = %peer.node, "the peer's release is too old");
+                    tracing::warn!(peer = %peer.node, "the peer's release is too old");
                     unsupported.insert(peer.generation);
                 }
                 if let ProcessKind::Node { older_node, .. } = &kind
@@ -119,7 +118,6 @@ pub(crate) async fn run(
             }
             LinkEvent::Up(peer) => {
                 tracing::info!(
-                    target: "actors::gateway",
                     peer = %peer.node, incarnation = %peer.incarnation, addr = %peer.addr,
                     "link up"
                 );
@@ -152,7 +150,6 @@ pub(crate) async fn run(
             }
             LinkEvent::Evidence { node, incarnation } => {
                 tracing::info!(
-                    target: "actors::gateway",
                     peer = %node, %incarnation,
                     "evidence of death: the peer closed the link and refuses a new connection"
                 );
@@ -177,7 +174,7 @@ pub(crate) async fn run(
 
 /// Handles a message that its sender may not send. The sender of a request is told, so that it does not wait.
 fn refuse(outbound: &Outbound, peer: Peer, body: Body, why: &str) {
-    tracing::debug!(target: "actors::gateway", from = %peer.node, role = ?peer.role, "a message is not allowed");
+    tracing::debug!(from = %peer.node, role = ?peer.role, "a message is not allowed");
     if let Body::Request(Request { origin, .. }) = body {
         let result = Ok(Answer::Refused(Refused::Invalid(why.into())));
         outbound.send(peer.node, Response { origin, leader: None, result }.into());
@@ -232,9 +229,9 @@ impl ProcessKind {
 fn log_link_down(peer: Peer, why: Closed) {
     let (incarnation, addr) = (peer.incarnation, peer.addr);
     if peer.role.is_node() && matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation) {
-        tracing::warn!(target: "actors::gateway", peer = %peer.node, %incarnation, %addr, ?why, "link down");
+        tracing::warn!(peer = %peer.node, %incarnation, %addr, ?why, "link down");
     } else {
-        tracing::info!(target: "actors::gateway", peer = %peer.node, %incarnation, %addr, ?why, "link down");
+        tracing::info!(peer = %peer.node, %incarnation, %addr, ?why, "link down");
     }
 }
 

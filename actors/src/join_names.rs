@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use protocol::backoff::Backoff;
+use tenure_protocol::backoff::Backoff;
 use tokio::sync::watch;
 
 /// The known addresses of the join list.
@@ -171,7 +171,6 @@ impl JoinListEntry {
         let has_moved = self.chosen.is_some_and(|addr| !found.contains(&addr));
         if self.failure.take().is_some() || has_moved {
             tracing::info!(
-                target: "actors::members",
                 name = self.text,
                 addr = %next,
                 "a name of the join list has a new address"
@@ -184,7 +183,6 @@ impl JoinListEntry {
     fn fail(&mut self, why: &str, now: Instant) {
         if let Some(pause) = self.failure.get_or_insert_default().warning_due(why, now) {
             tracing::warn!(
-                target: "actors::members",
                 name = self.text,
                 why,
                 again_s = pause.as_secs(),

@@ -6,8 +6,6 @@
 //! parent.
 //!
 //! [`NodeRuntime`] runs a node. [`Remote`] runs a client in a process without a node. Neither exposes a type of ractor.
-//!
-//! Some log events have an explicit target, because users filter by it. It can differ from the name of the module.
 
 mod actor_thread;
 mod admission;

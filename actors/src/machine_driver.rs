@@ -17,9 +17,9 @@
 
 use std::{io, mem};
 
-use protocol::effects::{Effects, Event, LocalInput};
-use protocol::gate::DiskGate;
-use protocol::{Nanos, client, master, replica, worker};
+use tenure_protocol::effects::{Effects, Event, LocalInput};
+use tenure_protocol::gate::DiskGate;
+use tenure_protocol::{Nanos, client, master, replica, worker};
 
 use crate::clock::Clock;
 use crate::deadline_timer::DeadlineTimer;

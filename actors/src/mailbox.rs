@@ -249,7 +249,7 @@ mod tests {
     }
 
     async fn supervisor() -> ActorCell {
-        Supervisor::start("test", protocol::NodeId(1), Fatal::default()).await.get_cell()
+        Supervisor::start("test", tenure_protocol::NodeId(1), Fatal::default()).await.get_cell()
     }
 
     async fn recorded<M: Send + 'static>(supervisor: ActorCell) -> (MailboxSender<M>, mpsc::UnboundedReceiver<Vec<M>>) {

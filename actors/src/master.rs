@@ -1,7 +1,7 @@
 //! The actor that drives the master: it assigns attempts to workers.
 
-use protocol::effects::Event;
-use protocol::master::{Input, Mastership};
+use tenure_protocol::effects::Event;
+use tenure_protocol::master::{Input, Mastership};
 
 use crate::links::Credit;
 use crate::machine_driver::MachineDriver;

@@ -10,11 +10,11 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use protocol::durable::Persist;
-use protocol::effects::LocalInput;
-use protocol::image::ImageWork;
-use protocol::message::Body;
-use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker};
+use tenure_protocol::durable::Persist;
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::image::ImageWork;
+use tenure_protocol::message::Body;
+use tenure_protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker};
 
 use crate::clock::Clock;
 use crate::links::{Credit, Links, SendError};
@@ -124,7 +124,6 @@ impl Outbound {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) => {
                 tracing::error!(
-                    target: "actors::outlet",
                     %error, %to,
                     "a message could not be encoded and was dropped"
                 );
@@ -138,7 +137,7 @@ impl Outbound {
                 route::unsent(to, body).into_iter().for_each(|local| self.deliver(local));
             }
             Err(error @ SendError::TooLong { .. }) => {
-                tracing::error!(target: "actors::outlet", %error, %to, "a message was dropped")
+                tracing::error!(%error, %to, "a message was dropped")
             }
         }
     }

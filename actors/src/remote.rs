@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::sorting::OrderBy as _;
-use protocol::{ClusterId, Incarnation, NodeId, Profile, client};
 use ractor::ActorRef;
-use security::Keyring;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::{ClusterId, Incarnation, NodeId, Profile, client};
+use tenure_security::Keyring;
 use tokio::sync::watch;
 
 use crate::actor_thread::{ActorThread, Built};

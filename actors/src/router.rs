@@ -30,9 +30,9 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::{Endpoint, ShardFrame};
-use protocol::{NodeId, wire};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::sharding::{Endpoint, ShardFrame};
+use tenure_protocol::{NodeId, wire};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

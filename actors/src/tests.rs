@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::client::{CallWork, Consistency};
-use protocol::effects::Role;
-use protocol::replica::{Compaction, Status};
-use protocol::state::{
+use ractor::{ActorCell, registry};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::effects::Role;
+use tenure_protocol::replica::{Compaction, Status};
+use tenure_protocol::worker::{AbortCause, RunOrder};
+use tenure_protocol::{Fence, NodeId, Profile, TaskId};
+use tenure_state::{
     Answer, HistoryEvent, Operation, Outcome, Put, Query, ReleaseCause, TaskSpec, TaskState, TaskView, WorkerOffer,
 };
-use protocol::worker::{AbortCause, RunOrder};
-use protocol::{Fence, NodeId, Profile, TaskId};
-use ractor::{ActorCell, registry};
 
 use crate::links::memory::Hub;
 use crate::supervisor::Supervisor;
 use crate::{Clock, Executor, Fatal, NodeRuntime, NoteFiles, ResultReporter, Settings, Storage, Transport};
-use protocol::version::{Build, Version};
+use tenure_protocol::version::{Build, Version};
 
 /// Returns the payload of each attempt as its result.
 #[derive(Clone)]
@@ -83,9 +83,9 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
             kinds: BTreeSet::from(["echo".to_owned()]),
             ..WorkerOffer::default()
         },
-        replace_after: protocol::replica::REPLACE_AFTER,
+        replace_after: tenure_protocol::replica::REPLACE_AFTER,
         history: crate::HistorySettings::default(),
-        archive: protocol::archive::WantedSettings::default(),
+        archive: tenure_protocol::archive::WantedSettings::default(),
         cron: |_, _, _| None,
         compaction: Compaction::every(20),
         build: Build { speaks: Version::NEWEST, release: "test".into() },

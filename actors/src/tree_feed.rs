@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::Nanos;
-use protocol::replica::{Replica, TreeNews};
-use protocol::state::TreeChange;
+use tenure_protocol::Nanos;
+use tenure_protocol::replica::{Replica, TreeNews};
+use tenure_state::TreeChange;
 use tokio::sync::Notify;
 
 /// The changes that the reader has not taken yet. The replica never waits for the reader, so they accumulate. Cheap to

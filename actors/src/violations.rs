@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io, thread};
 
-use protocol::replica::{Rule, Violation};
+use tenure_protocol::replica::{Rule, Violation};
 
 use crate::clock;
 use crate::store::{create_private_directory, spare};
@@ -36,7 +36,6 @@ impl Violations {
             return;
         }
         tracing::error!(
-            target: "actors::monitor",
             rule = violation.rule.as_str(), evidence = %violation.evidence,
             "an invariant of the cluster is broken: please report this with the directory `violations` of the data \
              directory"
@@ -45,7 +44,7 @@ impl Violations {
         let name = format!("{:015}-{}.txt", clock::unix_ms(), violation.rule.as_str());
         let save = move || {
             if let Err(error) = save(&folder, &name, &violation) {
-                tracing::warn!(target: "actors::monitor", %error, "cannot save the history of a violation");
+                tracing::warn!(%error, "cannot save the history of a violation");
             }
         };
         // The system may refuse a thread. The log has the evidence.

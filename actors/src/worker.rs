@@ -1,14 +1,14 @@
-//! The actor that drives the worker's state machine (`protocol::worker`). That state machine decides which attempts run
+//! The actor that drives the worker's state machine (`tenure_protocol::worker`). That state machine decides which attempts run
 //! on this node, and the application's [`Executor`] runs them. This actor passes the decisions to the executor, and a
 //! `ResultReporter` brings each outcome back.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::effects::{Event, LocalInput};
-use protocol::state::Outcome;
-use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, Input, Loan, RunOrder, Workers as Machine};
-use protocol::{Fence, Nanos, SessionId};
+use tenure_protocol::effects::{Event, LocalInput};
+use tenure_protocol::worker::{AbortCause, Address, ExternalWorkerEvent, Input, Loan, RunOrder, Workers as Machine};
+use tenure_protocol::{Fence, Nanos, SessionId};
+use tenure_state::Outcome;
 use tokio::sync::watch;
 
 use crate::clock::Clock;

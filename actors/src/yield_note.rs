@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use protocol::ClusterId;
+use tenure_protocol::ClusterId;
 
 use crate::store::NoteFile;
 

@@ -25,9 +25,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::wire::{self, WireError};
-use protocol::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::wire::{self, WireError};
+use tenure_protocol::{Epoch, Incarnation, NodeId};
 
 use crate::identity::Identity;
 use crate::interner::{Interner, intern};

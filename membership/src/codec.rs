@@ -23,7 +23,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::{Incarnation, NodeId};
 
 use crate::identity::Identity;
 

@@ -10,8 +10,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use protocol::{Incarnation, NodeId};
-use security::Keyring;
+use tenure_protocol::{Incarnation, NodeId};
+use tenure_security::Keyring;
 
 use crate::engine::TagsTooLong;
 use crate::timing::GossipTiming;

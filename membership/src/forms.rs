@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 
 use foca::{Codec as _, Header, Member, Message as Packet};
-use protocol::forms::Forms;
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::forms::Forms;
+use tenure_protocol::{Incarnation, NodeId};
 
 use crate::Tags;
 use crate::broadcasts::Item;

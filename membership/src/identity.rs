@@ -14,8 +14,8 @@
 
 use std::net::SocketAddr;
 
-use protocol::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{Incarnation, NodeId};
 
 /// The identity of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{Epoch, Incarnation, Nanos, NodeId};
+use tenure_protocol::{Epoch, Incarnation, Nanos, NodeId};
 
 /// Facts about a node that gossip carries to all others: its label, its HTTP address, its slots. Encoded, at most
 /// [`MAX_TAGS`] bytes.

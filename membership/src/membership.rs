@@ -18,8 +18,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use protocol::{Epoch, Incarnation, Nanos, NodeId};
 use socket2::{Domain, Socket, Type};
+use tenure_protocol::{Epoch, Incarnation, Nanos, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{Config, StartError};
@@ -35,8 +35,8 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 /// [`Membership::leave`] is the graceful shutdown.
 ///
 /// ```
-/// use membership::{Config, Membership, ViewEvent};
-/// use protocol::{Incarnation, NodeId};
+/// use tenure_membership::{Config, Membership, ViewEvent};
+/// use tenure_protocol::{Incarnation, NodeId};
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), membership::StartError> {
 /// let link = "127.0.0.1:7400".parse().expect("an address");

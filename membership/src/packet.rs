@@ -13,9 +13,9 @@
 //! * Arbitrary bytes never cause a panic, and never an allocation that is larger than the datagram allows.
 
 use bytes::Bytes;
-use protocol::NodeId;
-use protocol::wire::{self, WireError};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::NodeId;
+use tenure_protocol::wire::{self, WireError};
 
 use crate::identity::Identity;
 
@@ -191,7 +191,7 @@ pub(crate) const MAX_DATAGRAM: usize = 1232;
 /// Bytes that are reserved for the header and tag of an encrypted datagram.
 pub(crate) const SEAL_ROOM: usize = 48;
 
-const _: () = assert!(security::OVERHEAD <= SEAL_ROOM);
+const _: () = assert!(tenure_security::OVERHEAD <= SEAL_ROOM);
 
 /// Maximum length of the content of a datagram, in bytes.
 pub(crate) const MAX_BODY: usize = MAX_DATAGRAM - ENVELOPE - SEAL_ROOM;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use protocol::NodeId;
-use security::{Keyring, Seal, Unsealed, Warnings, is_sealed};
+use tenure_protocol::NodeId;
+use tenure_security::{Keyring, Seal, Unsealed, Warnings, is_sealed};
 use tracing::warn;
 
 /// Encrypts and decrypts datagrams, if this node has a secret.
@@ -49,7 +49,7 @@ impl Sealing {
         let reason = if is_other_secret { "another secret" } else { why.as_str() };
         if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.
-            warn!(target: "security", %from, %why, "gossip is dropped");
+            warn!(target: "tenure_security", %from, %why, "gossip is dropped");
         }
         None
     }

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::{Incarnation, NodeId};
 
 use crate::identity::Identity;
 

@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use protocol::{Epoch, Incarnation, Nanos, NodeId};
+use tenure_protocol::{Epoch, Incarnation, Nanos, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
@@ -185,7 +185,7 @@ impl UdpDriver {
 
     fn send(&mut self, effects: &mut GossipEffects, queue: &mut EventQueue) {
         // `is_cut` is true for an address behind an injected network partition.
-        for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !platform::partition::is_cut(*to)) {
+        for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !tenure_platform::partition::is_cut(*to)) {
             if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
                 queue.unsent += 1;
             }

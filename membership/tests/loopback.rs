@@ -6,9 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{Config, EventStream, GossipTiming, MemberState, Membership, StartError, View, ViewEvent};
-use protocol::{Epoch, Incarnation, NodeId};
-use security::{Keyring, KeyringFiles, Secret};
+use tenure_membership::{Config, EventStream, GossipTiming, MemberState, Membership, StartError, View, ViewEvent};
+use tenure_protocol::{Epoch, Incarnation, NodeId};
+use tenure_security::{Keyring, KeyringFiles, Secret};
 
 fn link(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 10_000 + u16::try_from(node).unwrap()))

@@ -5,18 +5,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::parse;
 use clap::{Parser, Subcommand};
-use cli::access::{context_verb, join_token, secret, token};
-use cli::actors::actor_verb;
-use cli::cluster::{events, members, quota, roster, status};
-use cli::coordination::{fence, guardian, rights, sentinel, session, shards};
-use cli::keys::{kv, zookeeper};
-use cli::shell::credentials;
-use cli::shell::output::{self, Format};
-use cli::tasks::task_name::TaskName;
-use cli::tasks::{kind, limit, map, run, schedule, steps, submit, task_list, task_logs, task_verb, worker};
-use lab::{bench, demo, dev};
+use tenure_api::parse;
+use tenure_cli::access::{context_verb, join_token, secret, token};
+use tenure_cli::actors::actor_verb;
+use tenure_cli::cluster::{events, members, quota, roster, status};
+use tenure_cli::coordination::{fence, guardian, rights, sentinel, session, shards};
+use tenure_cli::keys::{kv, zookeeper};
+use tenure_cli::shell::credentials;
+use tenure_cli::shell::output::{self, Format};
+use tenure_cli::tasks::task_name::TaskName;
+use tenure_cli::tasks::{kind, limit, map, run, schedule, steps, submit, task_list, task_logs, task_verb, worker};
+use tenure_lab::{bench, demo, dev};
 
 use crate::data::backup;
 

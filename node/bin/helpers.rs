@@ -6,10 +6,10 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use cli::shell::exit::Exit;
-use cli::shell::output::{Color, Format, Output};
-use cli::shell::parent;
-use sdk::handler::janitor;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::output::{Color, Format, Output};
+use tenure_cli::shell::parent;
+use tenure_sdk::handler::janitor;
 
 #[derive(Parser)]
 #[command(name = "tenure")]

@@ -5,26 +5,26 @@
 //!
 //! # Invariants
 //!
-//! * Tenure itself uses only the exit codes in [`cli::shell::exit::EXIT_CODES`]. A verb that runs a command also passes
+//! * Tenure itself uses only the exit codes in [`tenure_cli::shell::exit::EXIT_CODES`]. A verb that runs a command also passes
 //!   on the exit code of the command.
 //! * An error that a verb returns is printed once, by `exit_code` or `step`.
 
 use std::process::ExitCode;
 
-use api::diagnostic::{Code, Diagnostic};
 use clap::{CommandFactory, FromArgMatches as _};
-use cli::Start as _;
-use cli::access::{context_verb, secret};
-use cli::cluster::roster;
-use cli::coordination::{fence, guardian, sentinel};
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Output, flush_stderr};
-use cli::shell::words;
-use cli::tasks::{steps, task_verb};
 use nix::sys::signal::SigSet;
-use sdk::os::{child_signal, open_files};
 use sources::Sources;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::Start as _;
+use tenure_cli::access::{context_verb, secret};
+use tenure_cli::cluster::roster;
+use tenure_cli::coordination::{fence, guardian, sentinel};
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Output, flush_stderr};
+use tenure_cli::shell::words;
+use tenure_cli::tasks::{steps, task_verb};
+use tenure_sdk::os::{child_signal, open_files};
 
 use self::command_line::{Cli, CommandLine, Global, NodeVerb, Verb};
 use self::data::backup;
@@ -181,14 +181,14 @@ async fn run(verb: Verb, sources: &Sources, frame: &CommandFrame) -> Result<Exit
         Verb::Node(NodeVerb::Node(args)) => node::run(*args, sources, frame).await,
         Verb::Master { verb } => verb.unwrap_or(roster::MasterVerb::Show).start(frame).await,
         Verb::Status(args) => args.start(frame).await,
-        Verb::Top => cli::top(frame).await,
+        Verb::Top => tenure_cli::top(frame).await,
         Verb::Doctor(args) => doctor::run(*args, sources, frame).await,
         Verb::Events(args) => args.start(frame).await,
         Verb::Members(args) => args.start(frame).await,
         Verb::Submit(args) => args.start(frame).await,
         Verb::Task(verb) => verb.start(frame).await,
         Verb::Step(args) => Ok(step(args, frame).await),
-        Verb::Explain { task } => cli::explain(task, frame).await,
+        Verb::Explain { task } => tenure_cli::explain(task, frame).await,
         Verb::Kind(verb) => verb.start(frame).await,
         Verb::Schedule(verb) => verb.start(frame).await,
         Verb::Limit(verb) => verb.start(frame).await,
@@ -243,7 +243,7 @@ mod tests {
 
     use std::ffi::OsString;
 
-    use cli::shell::words::{arguments, forgiving};
+    use tenure_cli::shell::words::{arguments, forgiving};
 
     use super::*;
 

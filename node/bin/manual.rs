@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
 use clap::Command;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// Returns the manual page of a command. The pages of its subcommands are separate.
 pub(crate) fn page(command: Command) -> Result<Vec<u8>, Diagnostic> {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
-use protocol::effects::Part;
-use protocol::forms::Forms;
-use protocol::{ClusterId, Incarnation, NodeId};
-use sdk::coordination::fenced;
-use sdk::os::process_watch::WatchMessage;
+use tenure_protocol::effects::Part;
+use tenure_protocol::forms::Forms;
+use tenure_protocol::{ClusterId, Incarnation, NodeId};
+use tenure_sdk::coordination::fenced;
+use tenure_sdk::os::process_watch::WatchMessage;
 
 use crate::Fence;
 use crate::cluster::alarms::{Alarms, DiskUse};
@@ -39,7 +39,7 @@ fn forms_never_change() {
         nodes_down: Some(333),
         unheard_voters,
         sole_outputs: Some(70_000),
-        lost_outputs: Some(crate::files::LostOutputs { count: 3, first: protocol::TaskId(42) }),
+        lost_outputs: Some(crate::files::LostOutputs { count: 3, first: tenure_protocol::TaskId(42) }),
         store: Some(StoreFault::Away),
         is_archive_failing: true,
         lacks_scratch_space: true,
@@ -47,9 +47,12 @@ fn forms_never_change() {
         symptoms: Symptoms {
             disk: Some(SlowDisk::Takes(700)),
             late_ms: Some(300),
-            link: Some(actors::links::FailingLink { node: NodeId(10), fault: actors::links::LinkFault::Stalled }),
+            link: Some(tenure_actors::links::FailingLink {
+                node: NodeId(10),
+                fault: tenure_actors::links::LinkFault::Stalled,
+            }),
             unlinked_voters: crate::cluster::symptoms::voter_list([NodeId(10), NodeId(11)].into_iter()),
-            loss: Some(actors::links::PacketLoss { node: NodeId(10), percent: 20 }),
+            loss: Some(tenure_actors::links::PacketLoss { node: NodeId(10), percent: 20 }),
             cut_off_from: Some(NodeId(10)),
             other_history: Some((NodeId(10), ([127, 0, 0, 1], 7400).into())),
             is_leaderless: true,

@@ -129,7 +129,7 @@
 //! * **Your own `ractor` actors** need one line for each message type: `impl ractor::Message for Stats {}`. Tenure
 //!   enables the feature `cluster` of ractor, and Cargo then enables it for the whole build.
 //! * The library installs neither a `tracing` subscriber nor a `metrics` recorder. The application does that. A good
-//!   filter for the log is `info,ractor=warn,ractor_cluster=error,membership=error`.
+//!   filter for the log is `info,ractor=warn,ractor_cluster=error,tenure_membership=error`.
 //!
 //! See also `docs/guide/languages/rust.md`, and `examples/service`, which is a service with three replicas.
 
@@ -150,8 +150,8 @@ pub mod testing;
 mod zookeeper;
 
 #[doc(inline)]
-pub use api::diagnostic;
-pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, ReasonCode};
+pub use tenure_api::diagnostic;
+pub use tenure_api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, ReasonCode};
 /// Defines a durable actor from an `impl` block. Each method handles one type of message, and has its own arguments
 /// and reply.
 ///
@@ -198,7 +198,7 @@ pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, Rea
 ///     pub fn open(&self) -> Outcome { Err("it is locked".into()) }
 /// }
 /// ```
-pub use macros::actor;
+pub use tenure_macros::actor;
 /// Turns an `async fn` into a task type.
 ///
 /// ```no_run
@@ -239,52 +239,52 @@ pub use macros::actor;
 ///
 /// A parameter such as `#[state] pool: &Pool` is not part of the input. It is a value that all attempts share.
 /// Register such a task with [`register(repeat::with(pool))`](Builder::register).
-pub use macros::task;
-pub use protocol::access::{Access, ClientRole};
-pub use protocol::events::{ClusterEvent, EventId, EventPage};
-pub use protocol::profile::Profile;
-pub use protocol::state::bounds::Quota;
-pub use protocol::state::{
+pub use tenure_macros::task;
+pub use tenure_protocol::access::{Access, ClientRole};
+pub use tenure_protocol::events::{ClusterEvent, EventId, EventPage};
+pub use tenure_protocol::profile::Profile;
+pub use tenure_protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
+pub use tenure_protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};
+pub use tenure_sdk::client::Client;
+pub use tenure_sdk::cluster::nodes::{NodeEvent, NodeSessions};
+#[doc(inline)]
+pub use tenure_sdk::coordination::fenced;
+pub use tenure_sdk::coordination::session::{Lost, Opening, Session};
+pub use tenure_sdk::coordination::shards::{Shard, ShardMembership, Shards};
+pub use tenure_sdk::coordination::{
+    Acquire, Addition, Barrier, Counter, Election, Group, GroupMember, Guard, Leader, Leadership, LockGuard,
+    Membership, Once, OnceError, Pass, Permit, Push, Queue, Registration, Semaphore, Taken,
+};
+pub use tenure_sdk::error::{Error, StartError, TaskEnd};
+pub use tenure_sdk::handler::effects::{EffectError, Effects};
+pub use tenure_sdk::handler::journal::StepCx;
+pub use tenure_sdk::handler::lost_attempt::{AttemptEnd, LostAttempt};
+pub use tenure_sdk::handler::task::{RawHandler, Returned, TaskHandler};
+pub use tenure_sdk::handler::task_cx::TaskCx;
+pub use tenure_sdk::handler::task_error::TaskError;
+pub use tenure_sdk::job_refusal::JobRefusal;
+pub use tenure_sdk::keys::kv::Kv;
+#[doc(inline)]
+pub use tenure_sdk::keys::{kv, tree};
+pub use tenure_sdk::remote::ClientSettings;
+pub use tenure_sdk::step_refusal::StepRefusal;
+pub use tenure_sdk::steps::{Child, ChildError, Children, First, Signal, Started, Step};
+pub use tenure_sdk::tasks::dead_tasks::DeadTasks;
+pub use tenure_sdk::tasks::hooks::{Failure, Hook};
+pub use tenure_sdk::tasks::jobs::{Job, JobOptions, JobResult};
+pub use tenure_sdk::tasks::output_reader::OutputReader;
+pub use tenure_sdk::tasks::recurring::Recurring;
+pub use tenure_sdk::tasks::search::Purge;
+pub use tenure_sdk::tasks::submit::{Handle, Submit};
+pub use tenure_security::Token;
+pub use tenure_state::bounds::Quota;
+pub use tenure_state::{
     Delivery, Expect, Holding, Jitter, JobCounts, JobPace, JobSettings, JobStop, JobView, KindPause, KindView, Limit,
     LimitView, Missed, Overlap, PauseView, PrefixQuota, Rate, ReleaseCause, Remedy, Resources, RightId, RightKind,
     RightLine, Room, Schedule, ScheduleDefinition, ScheduleDetails, SessionView, SetLine, ShardGrant, ShardMember,
     ShardSet, StepChildren, StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskLimits, TaskPlan, TaskSpec,
     TaskStage, TaskState, TaskView, Timing, TokenView, When, WorkerOffer, WorkerView,
 };
-pub use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
-pub use protocol::{Attempt, Epoch, Fence, Incarnation, JobId, NodeId, Revision, SessionId, TaskId, UnixTime};
-pub use sdk::client::Client;
-pub use sdk::cluster::nodes::{NodeEvent, NodeSessions};
-#[doc(inline)]
-pub use sdk::coordination::fenced;
-pub use sdk::coordination::session::{Lost, Opening, Session};
-pub use sdk::coordination::shards::{Shard, ShardMembership, Shards};
-pub use sdk::coordination::{
-    Acquire, Addition, Barrier, Counter, Election, Group, GroupMember, Guard, Leader, Leadership, LockGuard,
-    Membership, Once, OnceError, Pass, Permit, Push, Queue, Registration, Semaphore, Taken,
-};
-pub use sdk::error::{Error, StartError, TaskEnd};
-pub use sdk::handler::effects::{EffectError, Effects};
-pub use sdk::handler::journal::StepCx;
-pub use sdk::handler::lost_attempt::{AttemptEnd, LostAttempt};
-pub use sdk::handler::task::{RawHandler, Returned, TaskHandler};
-pub use sdk::handler::task_cx::TaskCx;
-pub use sdk::handler::task_error::TaskError;
-pub use sdk::job_refusal::JobRefusal;
-pub use sdk::keys::kv::Kv;
-#[doc(inline)]
-pub use sdk::keys::{kv, tree};
-pub use sdk::remote::ClientSettings;
-pub use sdk::step_refusal::StepRefusal;
-pub use sdk::steps::{Child, ChildError, Children, First, Signal, Started, Step};
-pub use sdk::tasks::dead_tasks::DeadTasks;
-pub use sdk::tasks::hooks::{Failure, Hook};
-pub use sdk::tasks::jobs::{Job, JobOptions, JobResult};
-pub use sdk::tasks::output_reader::OutputReader;
-pub use sdk::tasks::recurring::Recurring;
-pub use sdk::tasks::search::Purge;
-pub use sdk::tasks::submit::{Handle, Submit};
-pub use security::Token;
 
 pub use self::cluster::members::{MemberEvent, Members};
 pub use self::cluster::node_access::{Member, Presence};
@@ -315,24 +315,24 @@ pub mod actor {
     /// The encoding is the same as with `ractor_cluster::RactorClusterMessage`, which works too. But the reply ports of
     /// that macro close only at their timeout, and not as soon as the caller stops waiting.
     #[cfg(feature = "ractor-0-16")]
-    pub use macros::Message;
-    pub use protocol::MessageId;
-    pub use protocol::state::{
-        ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorRetry, ActorState, ActorView, DeadLetter,
-    };
+    pub use tenure_macros::Message;
+    pub use tenure_protocol::MessageId;
     #[doc(hidden)]
-    pub use sdk::actors::expansion;
+    pub use tenure_sdk::actors::expansion;
     #[cfg(feature = "ractor-0-16")]
     #[doc(hidden)]
-    pub use sdk::actors::plain::derived;
+    pub use tenure_sdk::actors::plain::derived;
     #[cfg(feature = "ractor-0-16")]
-    pub use sdk::actors::sharded::{Next, Sharded, ShardedActors, Subscription};
-    pub use sdk::actors::{
+    pub use tenure_sdk::actors::sharded::{Next, Sharded, ShardedActors, Subscription};
+    pub use tenure_sdk::actors::{
         ActorError, ActorKind, ActorMethods, Address, Call, CallError, DurableActor, MethodCall, MethodError, Pending,
         Turn,
     };
     #[cfg(feature = "ractor-0-16")]
-    pub use sdk::actors::{plain::ActorCx, singleton::Singleton};
+    pub use tenure_sdk::actors::{plain::ActorCx, singleton::Singleton};
+    pub use tenure_state::{
+        ActorCounts, ActorFailure, ActorKindView, ActorLine, ActorRetry, ActorState, ActorView, DeadLetter,
+    };
 }
 
 /// The types that most programs need.

@@ -1,9 +1,9 @@
 //! The settings that the builders of a node and of a test cluster have in common.
 
-use sdk::actors::DurableActor;
+use tenure_sdk::actors::DurableActor;
 #[cfg(feature = "ractor-0-16")]
-use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
-use sdk::handler::task::{RawHandler, TaskHandler};
+use tenure_sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
+use tenure_sdk::handler::task::{RawHandler, TaskHandler};
 
 use crate::node::builder::Builder;
 use crate::testing;
@@ -44,7 +44,7 @@ pub trait Register: sealed::Sealed {
     fn singleton<A: ractor::Actor>(
         self,
         name: &str,
-        make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+        make: impl Fn(tenure_protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self;
 
     /// Offers to run a singleton that gets a context. See [`Builder::singleton_with`].
@@ -104,7 +104,7 @@ macro_rules! delegate {
             fn singleton<A: ractor::Actor>(
                 self,
                 name: &str,
-                make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+                make: impl Fn(tenure_protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
             ) -> Self {
                 self.singleton(name, make)
             }

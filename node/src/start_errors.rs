@@ -3,9 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use api::diagnostic::{Code, Diagnostic};
-use sdk::error::StartError;
-use sdk::start::not_loopback;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::error::StartError;
+use tenure_sdk::start::not_loopback;
 
 /// The operating system refused to start a thread.
 pub(crate) fn thread(error: io::Error) -> StartError {
@@ -19,8 +19,8 @@ pub(crate) fn no_port(error: &io::Error) -> StartError {
 }
 
 /// Membership did not start.
-pub(crate) fn membership(error: membership::StartError) -> StartError {
-    use membership::StartError as Error;
+pub(crate) fn membership(error: tenure_membership::StartError) -> StartError {
+    use tenure_membership::StartError as Error;
     StartError::new(match &error {
         Error::Bind { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
             Diagnostic::new(Code::PortInUse, format!("cannot listen at {addr} (UDP): the address is in use"))
@@ -34,6 +34,6 @@ pub(crate) fn membership(error: membership::StartError) -> StartError {
 
 /// Other nodes cannot reach this one at the address that they would be told.
 pub(crate) fn not_reachable(address: SocketAddr) -> Diagnostic {
-    Diagnostic::new(Code::Config, membership::StartError::Unreachable(address).to_string())
+    Diagnostic::new(Code::Config, tenure_membership::StartError::Unreachable(address).to_string())
         .hint("keep --listen, and set --advertise to the address at which other nodes reach this one")
 }

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use api::client::{Credentials, Request};
-use api::diagnostic::Code;
-use security::audit::REFUSALS_MAX;
 use serde_json::{Value, json};
+use tenure_api::client::{Credentials, Request};
+use tenure_api::diagnostic::Code;
+use tenure_security::audit::REFUSALS_MAX;
 
 use super::secrets::{secret, write};
 use crate::command_line::{ask, err, out};

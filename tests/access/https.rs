@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use api::client::{Cluster, Credentials, Request};
-use api::types::{Status, TaskState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tenure_api::client::{Cluster, Credentials, Request};
+use tenure_api::types::{Status, TaskState};
 
 use crate::access::secrets::{secret, write};
 use crate::command_line::{err, out};

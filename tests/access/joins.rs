@@ -5,11 +5,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use api::client::Cluster;
-use api::cluster::{problems, status};
-use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
-use security::Secret;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::{problems, status};
+use tenure_api::types::{NewTask, TaskState};
+use tenure_security::Secret;
 
 use crate::access::secrets;
 use crate::command_line::{ask, err, out};

@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use api::types::ProblemCode;
-use api::types::TaskState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use security::Secret;
+use tenure_api::types::ProblemCode;
+use tenure_api::types::TaskState;
+use tenure_security::Secret;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Clients, Running, TIMEOUT, TestCluster, comes_true, command, skipped, tenure};

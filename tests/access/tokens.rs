@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use api::client::{Cluster, Reply, Request};
-use api::diagnostic::{Code, Diagnostic};
 use axum::Router;
+use tenure_api::client::{Cluster, Reply, Request};
+use tenure_api::diagnostic::{Code, Diagnostic};
 use tokio::net::TcpListener;
 
 use crate::command_line::{err, out};

@@ -9,11 +9,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::OnceLock;
 
-use api::types::{Members, NewTask, Presence, TaskState};
-use harness::{Network, Settings};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 use serde_json::Value;
+use tenure_api::types::{Members, NewTask, Presence, TaskState};
+use tenure_harness::{Network, Settings};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -83,7 +83,7 @@ fn repeated_and_garbled_gossip_changes_nothing() {
         let gossip = gossip.map(|mut received| received.split_off(received.len() - REPEATED));
 
         let socket = UdpSocket::bind("0.0.0.0:0").expect("a free port");
-        for damaged in 0..security::OVERHEAD {
+        for damaged in 0..tenure_security::OVERHEAD {
             for (index, received) in gossip.iter().enumerate() {
                 for datagram in received {
                     let mut garbled = datagram.clone();

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use harness::Settings;
-use lab::actors::{Account, AccountMessage};
 use parking_lot::Mutex;
-use protocol::Profile;
-use protocol::linearizability::{Model, ObservedHistory, Timed};
 use rand::{random_bool, random_range};
 use tenure::actor::DurableActor as _;
 use tenure::{Client, ClientSettings, Error};
+use tenure_harness::Settings;
+use tenure_lab::actors::{Account, AccountMessage};
+use tenure_protocol::Profile;
+use tenure_protocol::linearizability::{Model, ObservedHistory, Timed};
 use tokio::task::JoinHandle;
 
 use crate::faults::netns::on_a_network_with;

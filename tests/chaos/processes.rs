@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use api::client::Cluster;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 use tenure::testing::{Chaos, Fault, ProcessBuilder, ProcessCluster};
+use tenure_api::client::Cluster;
 
 use crate::support::{BINARY, NOBODY, Running, TIMEOUT, Turn, comes_true, put, runtime, skipped, write_script};
 

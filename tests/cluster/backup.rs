@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use api::client::Request;
-use api::types::{Counter, Part, RosterStatus, Task, TaskState};
 use axum::http::Method;
 use serde_json::{Value, json};
 use tenure::diagnostic::Code;
+use tenure_api::client::Request;
+use tenure_api::types::{Counter, Part, RosterStatus, Task, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};

@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use api::types::TaskState;
+use tenure_api::types::TaskState;
 
 use crate::support::{BINARY, TestCluster, resident, write_script};
 

@@ -5,8 +5,8 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
-use api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
 use nix::sys::stat::Mode;
+use tenure_api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
 
 use crate::support::{TestCluster, comes_true, lan};
 

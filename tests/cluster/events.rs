@@ -1,7 +1,7 @@
 //! Tests of the events of a cluster, with real processes.
 
-use api::types::{ClusterEvent, ClusterEvents};
 use serde_json::Value;
+use tenure_api::types::{ClusterEvent, ClusterEvents};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState};
+use tenure_api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState};
 
 use crate::support::{Running, TestCluster, command, shell, skipped};
 

@@ -1,6 +1,6 @@
 //! Test of creating a cluster when some nodes of the join list are lost, and of the remains of the cluster before it.
 
-use api::types::{Members, RosterStatus};
+use tenure_api::types::{Members, RosterStatus};
 
 use crate::support::{TestCluster, command};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use api::client::{Cluster, Request};
-use api::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{Part, RosterStatus, Seat, Task, TaskState, TransferTarget, Transferred};
 
 use crate::support::sockets::links;
 use crate::support::{TIMEOUT, TestCluster, Writer, sized};

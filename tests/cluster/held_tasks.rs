@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use api::types::{Delivery, NewTask, ProblemCode, TaskState};
 use serde_json::{Value, json};
+use tenure_api::types::{Delivery, NewTask, ProblemCode, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};
@@ -15,7 +15,7 @@ fn a_command_that_ran_after_the_backup_does_not_run_again() {
     let pay = |who| NewTask { delivery: Some(Delivery::AtMostOnce), ..shell(&format!("echo {who} >> {ledger}")) };
     run(&cluster, &["kind", "pause", "exec"]);
     // As with `submit --wait`, the second task would end with a session of the old cluster.
-    let attached = NewTask { once_key: Some(sdk::tasks::attached::prefix("s1")), ..pay("bob") };
+    let attached = NewTask { once_key: Some(tenure_sdk::tasks::attached::prefix("s1")), ..pay("bob") };
     let [paid, unpaid] = [pay("ada"), attached].map(|task| cluster.submit(task));
     run(&cluster, &["backup", "save", &backup]);
     run(&cluster, &["task", "cancel", &unpaid]);

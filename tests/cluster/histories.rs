@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use api::client::{Cluster, Request};
-use api::types::{Member, Members, ProblemCode};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{Member, Members, ProblemCode};
 
 use super::copies::copy;
 use crate::support::{Running, TIMEOUT, TestCluster, command, put, skipped};

@@ -1,8 +1,8 @@
 //! Tests of the list of problems, with real processes.
 
-use api::client::{Cluster, Request};
-use api::types::{Activity, ClusterProblems, Part, ProblemCode};
 use serde_json::Value;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{Activity, ClusterProblems, Part, ProblemCode};
 
 use crate::command_line::{ask, out};
 use crate::support::{TestCluster, lan, tenure};

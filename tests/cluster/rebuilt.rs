@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::client::Request;
-use api::diagnostic::Code;
+use tenure_api::client::Request;
+use tenure_api::diagnostic::Code;
 
 use crate::support::{TestCluster, put};
 

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use api::types::{
-    Counter, Key, Keys, Members, Presence, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
-};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tenure::Fence;
 use tenure::fenced::Gate;
+use tenure_api::types::{
+    Counter, Key, Keys, Members, Presence, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
+};
 
 use crate::support::{TestCluster, command, lan, sized};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use api::client::{Cluster, Request};
-use api::types::Part;
 use axum::http::Method;
 use serde_json::{Value, json};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::Part;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, comes_true, tenure};
@@ -17,7 +17,7 @@ fn a_node_without_the_log_answers_every_read_like_a_voter() {
     assert_eq!(cluster.answer(1 - voter).part, Part::Member);
     let objects = Objects::create(&cluster);
 
-    let description: Value = serde_json::from_str(api::openapi::TEXT).expect("it is JSON");
+    let description: Value = serde_json::from_str(tenure_api::openapi::TEXT).expect("it is JSON");
     let routes = description["paths"].as_object().expect("it has routes").iter();
     let reads = routes.filter(|(route, methods)| route.starts_with("/v1/") && methods["get"].is_object());
     let compared = reads.map(|(route, _)| route.as_str()).filter(|route| !OWN_ROUTES.contains(route));

@@ -3,8 +3,8 @@
 //!
 //! The nodes here write a snapshot after a few entries, so that a short load has the effect of weeks.
 
-use api::types::{Part, Status};
 use futures_util::future::join_all;
+use tenure_api::types::{Part, Status};
 
 use crate::support::{TestCluster, Writer, put, sized};
 

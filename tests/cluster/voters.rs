@@ -1,7 +1,7 @@
 //! Tests of the choice of voters: nodes that never vote, zones, and voters that return.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{ProblemCode, RosterStatus};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{ProblemCode, RosterStatus};
 
 use super::growth::{roster, until_voters};
 use crate::support::{TestCluster, lan, tenure};

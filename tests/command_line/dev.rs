@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
-use api::types::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use tenure_api::types::Status;
 
 use crate::command_line::{err, out};
 use crate::support::{Running, Turn, comes_true, command, has_context, is_long, sized, skipped, tenure};

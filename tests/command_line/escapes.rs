@@ -2,8 +2,8 @@
 
 use std::io::Read as _;
 
-use api::escaping::is_control;
 use serde_json::Value;
+use tenure_api::escaping::is_control;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, Terminal, TestCluster, command, tenure};
@@ -62,7 +62,7 @@ fn errors_and_the_log_are_escaped() {
 
 #[test]
 fn a_token_in_the_wrong_place_is_not_repeated() {
-    let (folder, token) = (tempfile::tempdir().expect("a temporary folder"), security::Token::generate());
+    let (folder, token) = (tempfile::tempdir().expect("a temporary folder"), tenure_security::Token::generate());
     for args in [&["status"][..], &["status", "--context"], &["status", "-o", "json", "--node"], &["task", "get"]] {
         let said = err(&tenure(&[args, &[token.as_str()]].concat(), folder.path()));
         assert!(said.contains("error") || said.contains("detail"), "{said}");

@@ -1,6 +1,6 @@
 //! Tests of the words that people guess, and of the lists and errors that they get.
 
-use api::types::{NewTask, Tasks};
+use tenure_api::types::{NewTask, Tasks};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TestCluster, shell, tenure};
@@ -23,7 +23,7 @@ fn tasks_are_waiting_or_running_and_have_an_age() {
         let table = lines(&cluster, &format!("task ls --state {word} --since 1d"));
         let row: Vec<&str> = table[1].split(' ').collect();
         assert_eq!((table.len(), row[0], row[2]), (2, task.as_str(), word));
-        assert_eq!([row[4], row[5]].map(|time| api::parse::duration(time).is_ok()), [true, word == "running"]);
+        assert_eq!([row[4], row[5]].map(|time| tenure_api::parse::duration(time).is_ok()), [true, word == "running"]);
         assert!(lines(&cluster, &format!("task ls --state {in_json} -o jsonl"))[0].contains(in_json));
         assert!(lines(&cluster, &format!("explain {task}"))[0].ends_with(word));
     }

@@ -6,9 +6,9 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use api::types::{Document, Status, Task, TaskState};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use tenure_api::types::{Document, Status, Task, TaskState};
 
 use crate::support::{BINARY, Running, TestCluster, Turn, command, lan, tenure};
 
@@ -395,7 +395,7 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
 fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
     let cluster = TestCluster::of_any_size();
     let post = |body: &str| {
-        let request = api::client::Request::post("/v1/tasks").bytes(body.to_owned());
+        let request = tenure_api::client::Request::post("/v1/tasks").bytes(body.to_owned());
         cluster.wait(cluster.http().send(request)).expect_err("it is wrong").code.as_str()
     };
     assert_eq!(post("{\"kind\": "), "malformed-json");

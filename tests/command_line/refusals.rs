@@ -3,11 +3,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::client::{Cluster, Reply, Request};
-use api::types::{Claim, NewClaim, TransactionAnswer};
 use axum::http::Method;
 use serde_json::{Value, json};
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure_api::client::{Cluster, Reply, Request};
+use tenure_api::types::{Claim, NewClaim, TransactionAnswer};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command};
@@ -186,8 +186,8 @@ fn long_name(round: usize, step: usize) -> String {
 /// Number of entries after which these nodes write a snapshot.
 const EVERY: u64 = 20;
 
-const MAX_VALUE: usize = protocol::wire::MAX_VALUE;
+const MAX_VALUE: usize = tenure_protocol::wire::MAX_VALUE;
 
-const OWNED_BYTES: usize = protocol::state::bounds::MAX_OWNED_BYTES;
+const OWNED_BYTES: usize = tenure_state::bounds::MAX_OWNED_BYTES;
 
-const STEPS: usize = protocol::state::bounds::MAX_STEPS;
+const STEPS: usize = tenure_state::bounds::MAX_STEPS;

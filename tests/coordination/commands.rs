@@ -5,10 +5,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use api::types::{CancelTask, Task, TaskEventKind};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
+use tenure_api::types::{CancelTask, Task, TaskEventKind};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TestCluster, command, skipped};
@@ -85,7 +85,7 @@ fn a_command_ends_with_whoever_waits_for_it() {
     let submit = ["submit", "--wait", "exec", &exec];
     let mapped = ["map", "--", "sh", "-c", &script];
     // With the fallback, the session of a killed client lasts for another minute.
-    let abrupt = if platform::is_portable() { Signal::SIGTERM } else { Signal::SIGKILL };
+    let abrupt = if tenure_platform::is_portable() { Signal::SIGTERM } else { Signal::SIGKILL };
     let ends = [(&submit[..], abrupt), (&submit, Signal::SIGHUP), (&mapped, abrupt), (&mapped, Signal::SIGTERM)];
     for (count, (args, end)) in ends.into_iter().enumerate() {
         let mut child = start(&cluster, args);

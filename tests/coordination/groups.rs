@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use api::client::Request;
-use api::types::{Holder, Right};
 use axum::http::Method;
 use nix::sys::signal::Signal;
+use tenure_api::client::Request;
+use tenure_api::types::{Holder, Right};
 
 use crate::support::{Running, TestCluster, command, lan};
 
@@ -117,7 +117,7 @@ raise SystemExit(-worker.wait())";
         assert_eq!(shell.code(), Some(7));
 
         // Without Linux, the handlers of another process are unknown.
-        if !platform::is_portable() {
+        if !tenure_platform::is_portable() {
             let said = cluster.ledger(name);
             let mut server = join(&cluster, flags, &format!("exec python3 server.py > '{}'", said.path().display()));
             cluster.until("the server starts", || said.lines() == ["started"]);

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::Request;
-use api::types::{Changed, NewItem, Right};
 use axum::http::Method;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
+use tenure_api::client::Request;
+use tenure_api::types::{Changed, NewItem, Right};
 
 use crate::command_line::{ask, err};
 use crate::support::{BINARY, NOBODY, Running, TIMEOUT, TestCluster, command, skipped};
@@ -155,7 +155,7 @@ fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
 /// unless the fallback is in use, which cannot find such a process.
 fn brood() -> String {
     let tick = "sh -c 'while :; do echo tick $TENURE_FENCE >> ledger; sleep 0.02; done'";
-    let detach = if platform::is_portable() { "" } else { "setsid" };
+    let detach = if tenure_platform::is_portable() { "" } else { "setsid" };
     format!("{tick} & ({tick} &); {detach} {tick} & wait")
 }
 
@@ -177,7 +177,7 @@ fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_ki
     let command = |holder: &Running| child_of(&cluster, guardian(holder));
     let victims: [&dyn Fn(&Running) -> Pid; 3] = [&Running::pid, &guardian, &command];
     // With the fallback, the lock of a killed holder passes on only when its session has expired.
-    let (ttl, brood) = (if platform::is_portable() { "12s" } else { "1h" }, brood());
+    let (ttl, brood) = (if tenure_platform::is_portable() { "12s" } else { "1h" }, brood());
     let mut holder = start(&cluster, &["lock", "c", "--wait", "--ttl", ttl, "--", "sh", "-c", &brood]);
     for victim in victims {
         cluster.until("all of the command is at work", || lines(&cluster, "ledger").len() > 20);
@@ -250,7 +250,7 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
         let mut command = command(&["guardian", &socket, "1s", "--", "touch"], folder.path());
         let mut guardian = Running(command.arg(&begun).spawn().expect("the binary is there"));
         let (mut link, _) = listener.accept().expect("it calls");
-        let until = u64::try_from((platform::uptime() + left).as_nanos()).expect("the machine is young");
+        let until = u64::try_from((tenure_platform::uptime() + left).as_nanos()).expect("the machine is young");
         link.write_all(&until.to_be_bytes()).expect("it listens");
         guardian.code()
     };

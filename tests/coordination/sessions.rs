@@ -79,7 +79,7 @@ fn with_the_portable_fallback_a_killed_process_loses_its_session_when_its_time_i
     let cluster = TestCluster::start();
     let ttl = Duration::from_secs(8);
     let begin = Instant::now();
-    let mut holder = Holder::start_with(&cluster, "portable", ttl, &[(platform::SWITCH, "1")]);
+    let mut holder = Holder::start_with(&cluster, "portable", ttl, &[(tenure_platform::SWITCH, "1")]);
     holder.process.signal(Signal::SIGKILL);
     holder.process.code();
     cluster.until("its session has expired", || cluster.sessions("portable").is_empty());
@@ -135,7 +135,7 @@ fn a_session_that_an_operator_ends_is_lost_to_its_owner() {
 #[test]
 fn the_library_and_the_command_line_name_their_processes() {
     let cluster = TestCluster::start();
-    let (client, own) = (cluster.library(), api::types::ClientProcess::own());
+    let (client, own) = (cluster.library(), tenure_api::types::ClientProcess::own());
     let _guard = cluster.wait(async { client.lock("stock").await }).expect("it is free");
     let (nodes, context) = (cluster.processes.https().join(","), cluster.processes.folder().join("context"));
     let waiter = Running(

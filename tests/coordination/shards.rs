@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-use api::types::ShardSet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tenure_api::types::ShardSet;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Ledger, Running, TestCluster, command};
@@ -18,7 +18,7 @@ fn a_shard_has_one_holder_across_a_join_a_drain_and_a_kill() {
     let file = File::create(seen.path()).expect("the folder is there");
     let _watch = Running(shards(&cluster, &["--watch", "-o", "json"]).stdout(file).spawn().expect("it starts"));
     // Without the process watch, the shards of a killed member move when its session expires.
-    let ttl = if platform::is_portable() { "6s" } else { "10m" };
+    let ttl = if tenure_platform::is_portable() { "6s" } else { "10m" };
     let mut first = set.join("a", ttl);
     set.until_held_by("aaaa");
     let second = set.join("b", ttl);
@@ -30,7 +30,7 @@ fn a_shard_has_one_holder_across_a_join_a_drain_and_a_kill() {
     assert_eq!(rows, ["SHARDS MOVING STATE VALUE", "2 0 active a", "2 0 active b"]);
     let table = out(&ask(&cluster, &["shards", NAME, "-o", "wide"]));
     assert_eq!(table.lines().skip(1).filter_map(|line| line.chars().last()).collect::<String>(), "abab", "{table}");
-    let row = table.lines().nth(1 + protocol::state::shard_of(b"ada", 4) as usize).expect("each shard has a row");
+    let row = table.lines().nth(1 + tenure_state::shard_of(b"ada", 4) as usize).expect("each shard has a row");
     let of_key = out(&ask(&cluster, &["shards", NAME, "--key", "ada"]));
     assert!(of_key.lines().skip(1).flat_map(str::split_whitespace).eq(row.split_whitespace()), "{of_key}");
     assert_eq!(out(&ask(&cluster, &["shards", "-o", "name"])), NAME);

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
-use api::diagnostic::Code;
-use api::keys::idempotency::KEY;
-use api::types::{NewClaim, Right};
 use nix::sys::signal::Signal;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::diagnostic::Code;
+use tenure_api::keys::idempotency::KEY;
+use tenure_api::types::{NewClaim, Right};
 
 use crate::command_line::{ask, err};
 use crate::support::{Running, TestCluster, command, put};

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use api::types::{NewTask, Part, ProblemCode, TaskState};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
+use tenure_api::types::{NewTask, Part, ProblemCode, TaskState};
 
 use crate::command_line::{ask, err};
 use crate::support::{BINARY, TestCluster, Turn, shell, skipped, tenure, write_script};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use actors::store::NoteFile;
+use tenure_actors::store::NoteFile;
 
 use super::thin_disk::ThinDisk;
 use crate::support::{TestCluster, lan, put, tenure};

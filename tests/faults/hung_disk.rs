@@ -1,6 +1,6 @@
 //! Tests of commands on a node whose disk hangs.
 
-use api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState};
+use tenure_api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState};
 
 use crate::support::{TestCluster, shell};
 

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::types::{ClusterProblems, Members, Presence, ProblemCode, Right, Role};
-use harness::{Network, Settings};
 use nix::sys::signal::Signal;
 use tenure::diagnostic::Diagnostic;
+use tenure_api::client::Cluster;
+use tenure_api::types::{ClusterProblems, Members, Presence, ProblemCode, Right, Role};
+use tenure_harness::{Network, Settings};
 
 use crate::command_line::err;
 use crate::coordination::sessions::witnessed;

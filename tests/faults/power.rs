@@ -133,7 +133,7 @@ struct Writers {
 impl Writers {
     fn start(cluster: &TestCluster) -> Self {
         let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(BTreeSet::new())));
-        let write = |(writer, http): (usize, api::client::Cluster)| {
+        let write = |(writer, http): (usize, tenure_api::client::Cluster)| {
             let (is_over, acknowledged) = (Arc::clone(&is_over), Arc::clone(&acknowledged));
             let http = http.timeout(Duration::from_secs(1));
             cluster.spawn(async move {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::types::{Counter, Delivery, Member, Members, NewTask, Task, TaskEventKind, TaskState};
+use tenure_api::types::{Counter, Delivery, Member, Members, NewTask, Task, TaskEventKind, TaskState};
 
 use crate::support::{TestCluster, comes_true, shell, sized};
 
@@ -277,7 +277,7 @@ fn a_cluster_without_quorum_says_so_and_goes_on_when_it_is_back() {
     for index in &others {
         cluster.processes.kill(*index);
     }
-    let alone = api::client::Cluster::new([cluster.processes.http(master).to_string()]);
+    let alone = tenure_api::client::Cluster::new([cluster.processes.http(master).to_string()]);
     let error = cluster.wait(alone.timeout(std::time::Duration::from_secs(3)).send(crate::support::put("alone", "1")));
     let error = error.expect_err("one of three is no quorum");
     assert_eq!(error.code.exit(), 4, "{error:?}");

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::types::Keys;
 use futures_util::future::join_all;
-use protocol::state::bounds::WINDOW;
 use tenure::Error;
+use tenure_api::client::Cluster;
+use tenure_api::types::Keys;
+use tenure_state::bounds::WINDOW;
 
 use crate::support::TestCluster;
 

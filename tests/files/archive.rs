@@ -7,10 +7,10 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use api::diagnostic::Diagnostic;
-use api::types::{ArchiveStatus, NewTask, ProblemCode, TaskState};
 use serde_json::Value;
 use tenure::{Client, Error, TaskId, TaskSpec};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{ArchiveStatus, NewTask, ProblemCode, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TestCluster, command, shell, tenure};

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
-use api::types::{NewTask, ProblemCode};
 use nix::sys::signal::Signal;
+use tenure_api::types::{NewTask, ProblemCode};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Machine, TestCluster, command, lan, shell, tenure};

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use api::types::{NewTask, ProblemCode, TaskState};
 use nix::sys::signal::Signal;
+use tenure_api::types::{NewTask, ProblemCode, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{Machine, TestCluster, shell, tenure};

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Output;
 
-use api::client::{Cluster, Request};
-use api::types::{ErasedTasks, NewTask};
 use axum::http::{StatusCode, Uri};
 use axum::{Json, Router};
 use serde_json::json;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{ErasedTasks, NewTask};
 use tokio::net::TcpListener;
 
 use crate::command_line::{ask, err, out};
@@ -236,7 +236,7 @@ fn routes_with_address(cluster: &TestCluster, index: usize) -> BTreeSet<&'static
         Err(error) => format!("{error:?}").contains(ADDRESS),
     };
     let mut routes = BTreeSet::new();
-    for route in api::routes::all().filter(|route| route.method.is_safe()) {
+    for route in tenure_api::routes::all().filter(|route| route.method.is_safe()) {
         let ids = if route.path.starts_with("/v1/tasks/") { 1..=10 } else { 1..=1 };
         let with_id = |id: u32| route.path.replace("{id}", &format!("t{id}"));
         let filled = |path: String| {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use api::tasks::history::TaskHistory;
+use tenure_api::tasks::history::TaskHistory;
 
 use crate::command_line::{ask, err};
 use crate::support::TestCluster;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Stdio;
 
-use api::types::NewTask;
 use nix::sys::signal::Signal;
+use tenure_api::types::NewTask;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, shell};

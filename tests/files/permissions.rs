@@ -6,8 +6,8 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
-use api::types::{NewTask, TaskState};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
+use tenure_api::types::{NewTask, TaskState};
 
 use super::sending::{Laptop, one_node};
 use crate::command_line::{ask, err};

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::types::{Schedule, TaskEventKind, TaskState};
-use protocol::state::Upload;
 use tempfile::TempDir;
+use tenure_api::types::{Schedule, TaskEventKind, TaskState};
+use tenure_state::Upload;
 
 use crate::command_line::{err, out};
 use crate::support::{Machine, TIMEOUT, TestCluster, comes_true_within, command, lan, tenure};

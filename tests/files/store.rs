@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use api::client::Request;
-use api::diagnostic::Code;
-use api::types::{ProblemCode, TaskEventKind, TaskState};
+use tenure_api::client::Request;
+use tenure_api::diagnostic::Code;
+use tenure_api::types::{ProblemCode, TaskEventKind, TaskState};
 
 use super::sending::Laptop;
 use crate::command_line::{ask, err, out};

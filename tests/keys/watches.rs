@@ -6,12 +6,12 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::types::{KeyChange, Keys};
 use axum::extract::RawQuery;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tenure::kv::{KeyEnd, Kv, WatchEvent, get, put, rev_of};
 use tenure::{Error, Revision};
+use tenure_api::types::{KeyChange, Keys};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -383,7 +383,7 @@ fn a_snapshot_of_several_pages_ends_with_the_keys_of_one_revision() {
     assert!(follower.wait().unwrap().success());
     assert_eq!([&copy["flags/a"], &copy["flags/z"]], ["4"; 2]);
 
-    let listed = cluster.wait(cluster.http().send(api::client::Request::get("/v1/kv?prefix=flags/a"))).unwrap();
+    let listed = cluster.wait(cluster.http().send(tenure_api::client::Request::get("/v1/kv?prefix=flags/a"))).unwrap();
     assert_eq!(listed.header("x-cluster-id"), Some(&*cluster.answer(0).cluster_id));
 }
 

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use bytes::BytesMut;
 use nix::sys::signal::Signal;
-use zookeeper::wire::{self, Acl, Code, ConnectRequest, Create, Header, Reply, Request, Welcome, op};
+use tenure_zookeeper::wire::{self, Acl, Code, ConnectRequest, Create, Header, Reply, Request, Welcome, op};
 
 use crate::support::{Running, TIMEOUT, TestCluster, Turn, command};
 

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, future, stream};
-use protocol::coverage::sized;
 use tenure::Client;
 use tenure::actor::{Next, ShardedActors, Subscription};
 use tenure::testing::ProcessCluster;
+use tenure_protocol::coverage::sized;
 
 use self::room::{Message, ROOMS};
 use super::examples::example;

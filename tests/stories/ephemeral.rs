@@ -5,10 +5,10 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use api::types::Right;
 use nix::sys::signal::{Signal, raise};
 use tenure::kv::{KeyEnd, WatchEvent, put};
 use tenure::prelude::*;
+use tenure_api::types::Right;
 
 use crate::coordination::sessions::witnessed;
 use crate::support::{Ledger, Running, TIMEOUT, TestCluster, runtime};

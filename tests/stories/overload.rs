@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use api::types::{NewTask, Role, TaskEventKind, TaskState};
+use tenure_api::types::{NewTask, Role, TaskEventKind, TaskState};
 
 use crate::support::{Clients, Ledger, Running, TestCluster, number_from, sized};
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::types::{Task, TaskEventKind, TaskState};
-use harness::Settings;
+use tenure_api::types::{Task, TaskEventKind, TaskState};
+use tenure_harness::Settings;
 
 use crate::command_line::ask;
 use crate::faults::netns::{alone, on_a_network_with};

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
 use axum::http::Method;
 use parking_lot::Mutex;
-use protocol::Revision;
-use protocol::linearizability::{ObservedHistory, RegisterAct, RegisterModel, Timed, WriteAnswer};
-use protocol::state::Expect;
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure_api::client::{Cluster, Request};
+use tenure_protocol::Revision;
+use tenure_protocol::linearizability::{ObservedHistory, RegisterAct, RegisterModel, Timed, WriteAnswer};
+use tenure_state::Expect;
 use tokio::task::JoinHandle;
 
 use super::{TestCluster, sized};
@@ -188,7 +188,7 @@ async fn get(cluster: &Cluster, clock: &Clock, key: usize) -> Option<(RegisterAc
     }
 }
 
-fn revision(reply: &api::client::Reply) -> Option<Revision> {
+fn revision(reply: &tenure_api::client::Reply) -> Option<Revision> {
     reply.headers.get("x-revision")?.to_str().ok()?.parse().ok().map(Revision)
 }
 

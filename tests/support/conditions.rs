@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use platform::conditions::{DISK, STALLED_FILES, STALLED_LOG, SWEEP, SYNC_DELAY};
+use tenure_platform::conditions::{DISK, STALLED_FILES, STALLED_LOG, SWEEP, SYNC_DELAY};
 
 use super::TestCluster;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::types::{Claim, NewClaim, NewSession, OpenedSession};
 use axum::http::Method;
-use protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
-use protocol::{ClaimId, Fence};
 use tenure::diagnostic::Code;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{Claim, NewClaim, NewSession, OpenedSession};
+use tenure_protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
+use tenure_protocol::{ClaimId, Fence};
 use tokio::task::JoinHandle;
 
 use super::TestCluster;

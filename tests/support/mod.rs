@@ -21,17 +21,17 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::types::{
-    Claim, ClusterProblems, NewClaim, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role,
-    Session, Sessions, Status, Task, TaskEventKind, TaskState,
-};
-use harness::{Processes, Settings, StartError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tenure::builtin::exec::{self, Exec};
 use tenure::diagnostic::Diagnostic;
 use tenure::http::monitoring::catalog::Metric;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{
+    Claim, ClusterProblems, NewClaim, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role,
+    Session, Sessions, Status, Task, TaskEventKind, TaskState,
+};
+use tenure_harness::{Processes, Settings, StartError};
 
 pub use brake::Brake;
 pub use clients::Clients;
@@ -41,8 +41,8 @@ pub use lockers::Lockers;
 pub use machine::Machine;
 use privileges::Privileges;
 pub use privileges::do_permissions_apply;
-pub use protocol::coverage::{is_long, sized, skipped};
 pub use submitters::Submitters;
+pub use tenure_protocol::coverage::{is_long, sized, skipped};
 pub use turn::Turn;
 pub use writer::Writer;
 

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::types::{self, CancelTask, NewTask, Recorded, TaskState};
-use protocol::linearizability::{CancelAnswer, ModelEnd, ObservedHistory, ObservedStage, TaskAct, TaskModel, Timed};
-use protocol::state::Delivery;
-use protocol::types::Fence;
 use tenure::builtin::exec::Report;
 use tenure::diagnostic::{Code, Diagnostic};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{self, CancelTask, NewTask, Recorded, TaskState};
+use tenure_protocol::linearizability::{
+    CancelAnswer, ModelEnd, ObservedHistory, ObservedStage, TaskAct, TaskModel, Timed,
+};
+use tenure_protocol::types::Fence;
+use tenure_state::Delivery;
 use tokio::task::JoinHandle;
 
 use super::{Brake, Ledger, TestCluster, shell, sized};

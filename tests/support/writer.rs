@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::Request;
 use futures_util::{StreamExt as _, stream};
+use tenure_api::client::Request;
 
 use super::{TestCluster, is_long, put};
 

@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
-use api::types::TaskState;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tenure::builtin::exec::Cut;
+use tenure_api::types::TaskState;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Ledger, Running, TestCluster, command, command_of};

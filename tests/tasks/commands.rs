@@ -4,9 +4,9 @@ mod run;
 
 use std::fs;
 
-use api::types::{NewTask, TaskState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{TestCluster, shell};
@@ -66,6 +66,6 @@ fn janitor_of(node: u32) -> Option<Pid> {
     let is_janitor =
         |pid: &Pid| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line == b"tenure\0janitor\0");
     let is_child =
-        |pid: &Pid| platform::system().process(*pid).is_some_and(|it| it.parent.as_raw() == node.cast_signed());
+        |pid: &Pid| tenure_platform::system().process(*pid).is_some_and(|it| it.parent.as_raw() == node.cast_signed());
     pids.map(Pid::from_raw).filter(is_janitor).find(is_child)
 }

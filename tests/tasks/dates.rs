@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::types::{NewTask, TaskState};
 use jiff::Timestamp;
 use tenure::Access;
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{TestCluster, shell};

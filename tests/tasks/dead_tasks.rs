@@ -1,6 +1,6 @@
 //! Tests of `tenure task get`, `tenure task dead` and `tenure explain`.
 
-use api::types::{NewTask, TaskState};
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};

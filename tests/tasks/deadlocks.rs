@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use api::types::{NewTask, ProblemCode, TaskState};
+use tenure_api::types::{NewTask, ProblemCode, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{BINARY, Running, TestCluster, command, shell};

@@ -1,6 +1,6 @@
 //! Tests of the headers and the planned date that an attempt gets.
 
-use protocol::UnixTime;
+use tenure_protocol::UnixTime;
 
 use crate::command_line::{ask, out};
 use crate::support::TestCluster;
@@ -19,7 +19,7 @@ fn a_scheduled_command_gets_its_headers_and_its_date() {
     let words: Vec<&str> = line.split(' ').collect();
     let [task, key, date, headers] = words[..] else { panic!("the command wrote {line}") };
     let due = UnixTime(key.rsplit('/').next().unwrap().parse().unwrap());
-    assert_eq!(Some(date), api::parse::date_text(due).as_deref());
+    assert_eq!(Some(date), tenure_api::parse::date_text(due).as_deref());
     assert_eq!(headers, r#"{"Id":"a=b"}"#);
     assert!(out(&ask(&cluster, &["task", "get", task])).contains("header: Id=a=b"));
 }

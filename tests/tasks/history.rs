@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Output;
 
-use api::tasks::history::{GapCause, TaskHistory};
-use api::types::Part;
 use serde_json::{Value, json};
+use tenure_api::tasks::history::{GapCause, TaskHistory};
+use tenure_api::types::Part;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};

@@ -1,6 +1,6 @@
 //! Tests of failure hooks, and of the problems and metrics of schedules, with real processes.
 
-use api::types::{ProblemCode, Schedule};
+use tenure_api::types::{ProblemCode, Schedule};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command};

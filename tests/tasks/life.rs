@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::types::{Counter, NewTask, NewTasks, RecordedTasks, Task, TaskEventKind, TaskState, Tasks};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::types::{Counter, NewTask, NewTasks, RecordedTasks, Task, TaskEventKind, TaskState, Tasks};
 use tokio::time::interval;
 
 use crate::command_line::{ask, err};

@@ -1,6 +1,6 @@
 //! Tests of limits by name with real processes.
 
-use api::types::{NewTask, Task, TaskEventKind, TaskState};
+use tenure_api::types::{NewTask, Task, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};

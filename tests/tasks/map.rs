@@ -9,9 +9,9 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::process::{Output, Stdio};
 
-use api::types::{NewTask, TaskState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::support::{BINARY, Running, TestCluster, comes_true, command, shell, sized};
 

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use api::types::{NewTask, TaskState};
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{Running, TestCluster, command, lan, shell};

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::Read as _;
 use std::process::Stdio;
 
-use api::client::{Cluster, Request};
-use api::parse;
 use tenure::{Client, Error};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::parse;
 
 use crate::command_line::{ask, err};
 use crate::support::{Running, TestCluster, command, tenure};

@@ -4,9 +4,9 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
-use api::types::{NewTask, TaskEventKind, TaskState, Worker, Workers};
 use serde_json::{Value, json};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{NewTask, TaskEventKind, TaskState, Worker, Workers};
 
 use crate::command_line::{ask, out};
 use crate::support::{BINARY, Running, TestCluster, command};
@@ -208,7 +208,9 @@ fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
     let held = json!([polled["tasks"][0]["fence"]]);
     let orders = post(&cluster, &format!("{path}/heartbeat"), &json!({ "held": held, "wait_ms": 20_000 }));
     assert_eq!(orders["stop"], held);
-    cluster.wait(cluster.http().call(api::tasks::workers::REMOVE, worker, &())).expect("the node knows the worker");
+    cluster
+        .wait(cluster.http().call(tenure_api::tasks::workers::REMOVE, worker, &()))
+        .expect("the node knows the worker");
     assert_eq!(cluster.ended(&task).state, TaskState::Failed);
 }
 

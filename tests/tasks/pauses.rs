@@ -1,7 +1,7 @@
 //! Tests of paused kinds of task, drained workers and tenants, with real processes.
 
-use api::client::Request;
-use api::types::{DrainedNode, NewTask, TaskEventKind, TaskState};
+use tenure_api::client::Request;
+use tenure_api::types::{DrainedNode, NewTask, TaskEventKind, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use api::types::{Task, Tasks};
 use jiff::{SignedDuration, Timestamp};
+use tenure_api::types::{Task, Tasks};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, Turn, comes_true, command, has_context, tenure};

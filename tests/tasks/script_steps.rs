@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use api::client::Cluster;
-use api::types::{NewTask, TaskState};
 use serde_json::{Value, json};
+use tenure_api::client::Cluster;
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, shell};

@@ -1,7 +1,7 @@
 //! Tests of attempts that must stop: what waits for them, and their last checkpoint.
 
-use api::types::{NewTask, TaskState};
 use nix::sys::signal::Signal;
+use tenure_api::types::{NewTask, TaskState};
 
 use crate::command_line::{ask, out};
 use crate::support::{Running, TestCluster, command, shell};

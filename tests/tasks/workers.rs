@@ -4,13 +4,13 @@ use std::fs::File;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use api::types::{Delivery, NewTask, TaskState};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tenure_api::types::{Delivery, NewTask, TaskState};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{Running, TIMEOUT, TestCluster, command, runtime, tenure};

@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use platform::conditions::measure_disk;
-use protocol::archive::DiskDemand;
+use tenure_platform::conditions::measure_disk;
+use tenure_protocol::archive::DiskDemand;
 
 use crate::store::spare::{self, ARCHIVE, DiskShortage, Worth};
 

@@ -14,8 +14,8 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use platform::files::{Draft, PRIVATE, sync_directory};
-use protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
+use tenure_platform::files::{Draft, PRIVATE, sync_directory};
+use tenure_protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
 
 use super::budget::{DiskBudget, has_own_disk};
 use crate::store::create_private_directory;

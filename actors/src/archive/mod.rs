@@ -1,4 +1,4 @@
-//! The thread that keeps this node's files of the [archive](protocol::archive).
+//! The thread that keeps this node's files of the [archive](tenure_protocol::archive).
 //!
 //! The archive holds the finished tasks that have left memory. The *catalog*, a part of the replicated state, lists the
 //! files that a node should have. The archiver is the state machine that writes, reads and repairs them. It has a
@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use protocol::archive::{ArchiveHealth, ArchiveWork, Archiver, Losses, WantedSettings};
-use protocol::effects::Effects;
+use tenure_protocol::archive::{ArchiveHealth, ArchiveWork, Archiver, Losses, WantedSettings};
+use tenure_protocol::effects::Effects;
 use tokio::sync::oneshot;
 
 pub(crate) use self::directory::{ArchiveDirectory, count_missing_results};

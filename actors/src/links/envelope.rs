@@ -12,8 +12,8 @@
 //! * An envelope has at most [`MAX_ENVELOPE`] bytes. Longer messages are sent in pieces.
 
 use bytes::Bytes;
-use protocol::{ClusterId, Incarnation, NodeId, wire};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{ClusterId, Incarnation, NodeId, wire};
 
 use super::MessageClass;
 use super::window::Total;

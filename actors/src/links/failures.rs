@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::{Incarnation, NodeId};
 
 use super::{Closed, PacketLoss, Peer, Refusal};
 use crate::Throttle;

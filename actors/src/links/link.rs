@@ -31,8 +31,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::version::Version;
-use protocol::{ClusterId, Incarnation, NodeId, wire};
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterId, Incarnation, NodeId, wire};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 

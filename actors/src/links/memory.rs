@@ -28,8 +28,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::version::Version;
-use protocol::{ClusterId, NodeId};
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;

@@ -26,8 +26,8 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use protocol::{ClusterId, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{ClusterId, Incarnation, NodeId};
 
 pub mod cluster;
 mod counts;
@@ -47,7 +47,7 @@ pub use failures::{FailingLink, LinkFault, OtherHistory, Troubles};
 pub use inbox::{Credit, Inbox};
 pub use link::MAX_CONTROL;
 pub use packet_loss::PacketLoss;
-pub use protocol::message::MessageClass;
+pub use tenure_protocol::message::MessageClass;
 
 /// Links to other nodes. Events and messages arrive at the [`Inbox`] that was created with it.
 pub trait Links: Send + Sync + 'static {
@@ -198,14 +198,14 @@ pub enum LinkEvent {
         /// The peer of the link.
         peer: Peer,
         /// The newest cluster version that its build may speak.
-        speaks: protocol::version::Version,
+        speaks: tenure_protocol::version::Version,
     },
     /// The peer of the link that comes up next has this history, which does not conflict with ours.
     History {
         /// The peer.
         node: NodeId,
         /// Its history.
-        history: Box<protocol::history::History>,
+        history: Box<tenure_protocol::history::History>,
     },
     /// A link can be used in both directions.
     Up(Peer),
@@ -370,7 +370,7 @@ pub enum SendError {
     /// There is no link to that node.
     #[error("no link to the peer")]
     NoLink,
-    /// The message is longer than [`protocol::wire::MAX_ENCODED`], or than [`MAX_CONTROL`] in the control class.
+    /// The message is longer than [`tenure_protocol::wire::MAX_ENCODED`], or than [`MAX_CONTROL`] in the control class.
     #[error("a message of {len} bytes is too long")]
     TooLong {
         /// Its length in bytes.

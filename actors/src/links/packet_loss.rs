@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 
 /// A link that loses many packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::{ClusterId, Incarnation, NodeId};
+use tenure_protocol::{ClusterId, Incarnation, NodeId};
 use tokio::sync::mpsc;
 
 use super::counts::{DropCounters, Dropped};
@@ -309,8 +309,8 @@ static GENERATIONS: AtomicU64 = AtomicU64::new(1);
 
 #[cfg(test)]
 mod tests {
-    use protocol::version::Version;
     use rand::{RngExt, SeedableRng, rngs::SmallRng};
+    use tenure_protocol::version::Version;
 
     use super::*;
     use crate::links::envelope::{EnvelopeBody, MAX_PIECE};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::image::{self, CHUNK_BYTES};
-use protocol::message::Body;
-use protocol::{ClusterId, Incarnation, LogId, NodeId, wire};
+use tenure_protocol::image::{self, CHUNK_BYTES};
+use tenure_protocol::message::Body;
+use tenure_protocol::{ClusterId, Incarnation, LogId, NodeId, wire};
 
 use super::memory::{Hub, MemoryLinks};
 use super::*;

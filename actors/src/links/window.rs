@@ -107,7 +107,7 @@ pub(super) fn cost(len: usize) -> u64 {
 pub(super) fn limit(class: MessageClass) -> Total {
     match class {
         MessageClass::Control => Total { messages: 64, bytes: 64 * 1024 },
-        MessageClass::Data => Total { messages: 1 << 20, bytes: protocol::message::DATA_WINDOW as u64 },
+        MessageClass::Data => Total { messages: 1 << 20, bytes: tenure_protocol::message::DATA_WINDOW as u64 },
         MessageClass::Bulk => Total { messages: 1 << 20, bytes: 512 * 1024 },
         MessageClass::Application => Total { messages: 1 << 20, bytes: 256 * 1024 },
     }

@@ -19,12 +19,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use protocol::durable::Durable;
-use protocol::effects::{Effects, LocalInput};
-use protocol::replica::Replica;
-use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
 use ractor::{Actor, ActorRef};
-use security::Tls;
+use tenure_protocol::durable::Durable;
+use tenure_protocol::effects::{Effects, LocalInput};
+use tenure_protocol::replica::Replica;
+use tenure_protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
+use tenure_security::Tls;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::copy_check::{addresses_to_ask, look_for_original, refuse_copy};
@@ -279,11 +279,7 @@ fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), Store
             let (store, durable, replaced) =
                 store::open_or_replace(folder, clock::unix_ms(), may_have_other_voters, new_node_id)?;
             if let Some(replaced) = replaced {
-                tracing::error!(
-                    target: "actors::host",
-                    "{replaced}; this node joins again as {}, with an empty log",
-                    durable.node
-                );
+                tracing::error!("{replaced}; this node joins again as {}, with an empty log", durable.node);
             }
             Ok((Box::new(store), durable))
         }
@@ -348,7 +344,6 @@ fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
     }
     if is_log_lost {
         tracing::warn!(
-            target: "actors::host",
             "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while \
              its data directory has a file `members` or `*.damaged-*`"
         );

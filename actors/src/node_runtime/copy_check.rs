@@ -10,9 +10,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::history::History;
-use protocol::sorting::CollectTree as _;
-use security::Tls;
+use tenure_protocol::history::History;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_security::Tls;
 use tokio::task::JoinSet;
 
 use super::settings::{Settings, StartError, Storage, Transport};

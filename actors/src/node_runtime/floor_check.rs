@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::replica::mixed_releases;
-use protocol::state::{Answer, Query};
-use protocol::version::Version;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::replica::mixed_releases;
+use tenure_protocol::version::Version;
+use tenure_state::{Answer, Query};
 use tokio::sync::Notify;
 
 use crate::client::ClientHandle;

@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::effects::LocalInput;
-use protocol::replica::{Stats, Status};
-use protocol::state::Outlook;
-use protocol::{NodeId, SessionId, replica, worker};
 use ractor::ActorRef;
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::replica::{Stats, Status};
+use tenure_protocol::{NodeId, SessionId, replica, worker};
+use tenure_state::Outlook;
 use tokio::sync::{oneshot, watch};
 
 use crate::connector::{self, MemberUpdate};

@@ -21,9 +21,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::effects::LocalInput;
-use protocol::replica::{Departure, Status};
-use protocol::{Incarnation, NodeId, replica, worker};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::replica::{Departure, Status};
+use tenure_protocol::{Incarnation, NodeId, replica, worker};
 use tokio::sync::watch;
 
 pub(crate) use self::assembly::client_config;
@@ -235,7 +235,6 @@ impl NodeRuntime {
         tokio::select! {
             () = leave(&parts, drain, last_messages) => {}
             () = idle_without_quorum(&parts, quorum_gone) => tracing::info!(
-                target: "actors::host",
                 "too few voters are left for a quorum: this node stops without waiting for a new leader"
             ),
         }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::archive::WantedSettings;
-use protocol::state::WorkerOffer;
-use protocol::version::Build;
-use protocol::{NodeId, Profile, replica};
-use security::Keyring;
+use tenure_protocol::archive::WantedSettings;
+use tenure_protocol::version::Build;
+use tenure_protocol::{NodeId, Profile, replica};
+use tenure_security::Keyring;
+use tenure_state::WorkerOffer;
 
 use crate::clock::Clock;
 use crate::links::{cluster, memory};
@@ -50,7 +50,7 @@ pub struct Settings {
     /// Time that a voter may be unreachable before another member replaces it.
     pub replace_after: Duration,
     /// The function that computes the scheduled times of cron expressions.
-    pub cron: protocol::state::NextDate,
+    pub cron: tenure_state::NextDate,
     /// Rules for snapshots: when to write one, and how many older log entries to keep.
     pub compaction: replica::Compaction,
     /// The bounds of the task history. A node without a data directory keeps none.

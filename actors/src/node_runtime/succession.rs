@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::effects::{LocalInput, Role};
-use protocol::replica::Departure;
-use protocol::state::{Answer, Query};
-use protocol::{NodeId, replica};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::effects::{LocalInput, Role};
+use tenure_protocol::replica::Departure;
+use tenure_protocol::{NodeId, replica};
+use tenure_state::{Answer, Query};
 use tokio::time::{sleep, timeout};
 
 use super::StatusReader;
@@ -25,7 +25,7 @@ pub(super) async fn stay_while_needed(parts: &RuntimeParts, time: Duration) {
         let mut has_waited = false;
         while reader.status().await.is_some_and(|status| status.is_needed) {
             if !std::mem::replace(&mut has_waited, true) {
-                tracing::info!(target: "actors::host", "this voter stays until the other leaving nodes have finished");
+                tracing::info!("this voter stays until the other leaving nodes have finished");
             }
             sleep(NEED_POLL).await;
         }
@@ -66,7 +66,7 @@ pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
         let _ = timeout(parts.timeout * 5 / 4, mastership.wait_for(|now| now.role != Role::Leader)).await;
     }
     if mastership.borrow().role == Role::Leader {
-        tracing::info!(target: "actors::host", "leadership was not transferred: no other node has taken over");
+        tracing::info!("leadership was not transferred: no other node has taken over");
     }
     followers
 }

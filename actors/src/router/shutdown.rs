@@ -15,8 +15,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use protocol::sharding::ShardFrame;
-use protocol::{NodeId, wire};
+use tenure_protocol::sharding::ShardFrame;
+use tenure_protocol::{NodeId, wire};
 
 use super::{Packet, QUEUE_BYTES, Router, RouterMessage, SendFailure, Tables};
 use crate::links::{LinkRole, Peer};

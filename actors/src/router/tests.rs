@@ -3,8 +3,8 @@
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
-use protocol::Fence;
-use protocol::sharding::{Batch, Message, Request, Response};
+use tenure_protocol::Fence;
+use tenure_protocol::sharding::{Batch, Message, Request, Response};
 
 use super::*;
 use crate::links::memory::Hub;
@@ -144,7 +144,7 @@ async fn a_worker_with_a_join_token_reaches_no_actor() {
     let from = Endpoint { node: NodeId(2), port: 1 };
     for (id, role) in [(1, LinkRole::Worker), (2, LinkRole::Client)] {
         let addr = ([127, 0, 0, 1], 1).into();
-        let peer = Peer { node: from.node, incarnation: protocol::Incarnation(1), role, generation: 1, addr };
+        let peer = Peer { node: from.node, incarnation: tenure_protocol::Incarnation(1), role, generation: 1, addr };
         let packet = Packet { from, to: port.address, hops: 0, is_bounce: false, frame: request(id, 0) };
         host.router.receive(peer, &wire::encode(&RouterMessage::Packet(packet), 1000).unwrap(), Credit::default());
     }

@@ -44,11 +44,11 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
-use platform::files::PRIVATE;
-use protocol::durable::{Durable, GENESIS, HardState, Persist};
-use protocol::{Incarnation, LogId, NodeId};
 use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase, StorageBackend};
+use tenure_platform::files::PRIVATE;
+use tenure_protocol::durable::{Durable, GENESIS, HardState, Persist};
+use tenure_protocol::{Incarnation, LogId, NodeId};
 
 use super::error::ENGINE_FORMAT;
 use super::journal::{self, Journal};

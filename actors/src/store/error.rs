@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use protocol::NodeId;
-use protocol::wire::WireError;
+use tenure_protocol::NodeId;
+use tenure_protocol::wire::WireError;
 
 /// The reason why the store cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]

@@ -39,8 +39,8 @@ pub fn inspect(path: &Path) -> Result<StoredLog, StoreError> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::NodeId;
-    use protocol::version::Version;
+    use tenure_protocol::NodeId;
+    use tenure_protocol::version::Version;
 
     use super::super::{DiskStore, LogStore as _, StoreChange, tables};
     use super::*;

@@ -37,11 +37,11 @@
 
 use std::path::{Path, PathBuf};
 
-use protocol::NodeId;
-use protocol::durable::{Entry, Persist};
-use protocol::wire::{self, WireError};
 use redb::{BackendError, StorageBackend};
 use serde::Serialize;
+use tenure_protocol::NodeId;
+use tenure_protocol::durable::{Entry, Persist};
+use tenure_protocol::wire::{self, WireError};
 
 use super::mutants::{Bug, is_on};
 use super::tables::FORMAT;

@@ -20,7 +20,7 @@ pub(super) struct JournalFile(pub(super) File);
 impl JournalFile {
     /// Drops the synced data from the page cache. If the kernel ignores this advice, commits are slow but correct.
     pub(super) fn drop_cache(&self) {
-        platform::system().drop_cache(&self.0);
+        tenure_platform::system().drop_cache(&self.0);
     }
 }
 
@@ -42,7 +42,7 @@ impl StorageBackend for JournalFile {
     fn sync_data(&self) -> Result<(), BackendError> {
         let begun = Instant::now();
         // This does nothing unless a slow disk is being simulated.
-        platform::conditions::delay_log_sync();
+        tenure_platform::conditions::delay_log_sync();
         self.0.sync_data()?;
         metrics::histogram!("tenure_store_sync_seconds").record(begun.elapsed());
         Ok(())

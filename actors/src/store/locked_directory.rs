@@ -23,7 +23,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::{PRIVATE, sync_directory};
+use tenure_platform::files::{PRIVATE, sync_directory};
 
 use super::disk::{FILE, JOURNAL};
 use super::{StoreError, create_private_directory, page_cache, privacy, recovery, spare};
@@ -170,7 +170,7 @@ impl Drop for LockedDirectory {
 
 /// Returns the device and the inode of a file.
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
-    platform::system().stat(path).map(|file| file.identity)
+    tenure_platform::system().stat(path).map(|file| file.identity)
 }
 
 /// Creates `path` and its missing parents. Each is durable before the next one is created in it.
@@ -255,7 +255,7 @@ pub(super) const LOCK: &str = "tenure.lock";
 
 #[cfg(test)]
 mod tests {
-    use protocol::NodeId;
+    use tenure_protocol::NodeId;
 
     use super::super::{DiskStore, LogStore as _};
     use super::*;

@@ -5,8 +5,8 @@
 //! number of a chunk, and `last` identifies a snapshot by the last log entry that it covers.
 
 use bytes::Bytes;
-use protocol::durable::Durable;
-use protocol::{Incarnation, LogId, NodeId};
+use tenure_protocol::durable::Durable;
+use tenure_protocol::{Incarnation, LogId, NodeId};
 
 use super::{LogStore, StoreChange, StoreError};
 

@@ -17,9 +17,9 @@
 //! * One process at a time uses a directory. The identity in the directory is durable before another node learns of it.
 
 use bytes::Bytes;
-use protocol::LogId;
-use protocol::durable::{Durable, Persist, SnapMeta};
-use protocol::version::Version;
+use tenure_protocol::LogId;
+use tenure_protocol::durable::{Durable, Persist, SnapMeta};
+use tenure_protocol::version::Version;
 
 pub mod backup;
 mod commit_times;

@@ -1,6 +1,6 @@
 //! Deliberate bugs in the journal. They check that the tests of the store find them.
 
-protocol::deliberate_bugs! {
+tenure_protocol::deliberate_bugs! {
     if test;
 
     /// Acknowledges a record after the write, without a sync.

@@ -11,9 +11,9 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use platform::files::{Draft, PRIVATE, directory_of, sync_directory};
-use protocol::LogId;
-use protocol::durable::Durable;
+use tenure_platform::files::{Draft, PRIVATE, directory_of, sync_directory};
+use tenure_protocol::LogId;
+use tenure_protocol::durable::Durable;
 
 use super::{LogStore, StoreChange, StoreError};
 

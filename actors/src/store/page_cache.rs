@@ -39,7 +39,7 @@ pub(super) fn reconcile(data: &Path, name: &str) -> Result<(), StoreError> {
     }
     // Some file systems cannot read past the cache, and not all of them say so. With the cache dropped, later reads
     // come from the disk in that case, too.
-    platform::system().drop_cache(&file);
+    tenure_platform::system().drop_cache(&file);
     Ok(())
 }
 

@@ -4,10 +4,10 @@
 //!
 //! * The checksum also covers the key. So a row under a wrong key counts as damaged.
 
-use protocol::wire;
 use redb::{Key, StorageError, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_protocol::wire;
 
 /// A table whose values are rows of this format.
 pub(super) type RowTable<'txn, K> = Table<'txn, K, &'static [u8]>;

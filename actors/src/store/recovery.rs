@@ -27,9 +27,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use protocol::durable::{Durable, Persist, Snapshot};
-use protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
-use protocol::version::Version;
+use tenure_protocol::durable::{Durable, Persist, Snapshot};
+use tenure_protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
+use tenure_protocol::version::Version;
 
 use super::disk::{DiskStore, FILE, JOURNAL};
 use super::locked_directory::{self, LockedDirectory};
@@ -350,4 +350,4 @@ pub(super) const JOIN: &str = "join";
 const CHUNKS_PER_COMMIT: usize = 64;
 
 /// A placeholder for the identity that `DiskStore::open` would give to a new log. A copied log has one already.
-const PLACEHOLDER_NODE: protocol::NodeId = protocol::NodeId(u64::MAX);
+const PLACEHOLDER_NODE: tenure_protocol::NodeId = tenure_protocol::NodeId(u64::MAX);

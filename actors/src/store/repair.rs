@@ -18,8 +18,8 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use protocol::NodeId;
-use protocol::durable::Durable;
+use tenure_protocol::NodeId;
+use tenure_protocol::durable::Durable;
 
 use super::{DiskStore, LogStore, StoreError, disk};
 

@@ -14,9 +14,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use protocol::archive::{ArchiveDisk as _, FileName};
-use protocol::replica::{RecoveredIdentity, SavedState};
-use protocol::version::Version;
+use tenure_protocol::archive::{ArchiveDisk as _, FileName};
+use tenure_protocol::replica::{RecoveredIdentity, SavedState};
+use tenure_protocol::version::Version;
 
 use super::locked_directory::{LOCK, LockedDirectory};
 use super::recovery::{DRAFT, begin_anew};

@@ -25,10 +25,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use protocol::LogId;
-use protocol::durable::{SnapMeta, Snapshot};
 use redb::{ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::LogId;
+use tenure_protocol::durable::{SnapMeta, Snapshot};
 
 use super::record::{self, RowTable};
 use super::tables::{TableReader, TableWriter};

@@ -44,7 +44,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
-use platform::conditions::measure_disk;
+use tenure_platform::conditions::measure_disk;
 use worth::Urgency;
 pub use worth::Worth;
 
@@ -98,7 +98,7 @@ impl DiskShortage {
 
 /// Returns the disk space of the replicated log's redb file, which includes the snapshots, in bytes.
 pub(crate) fn log_size(data: &Path) -> u64 {
-    platform::system().stat(&data.join(super::disk::FILE)).map_or(0, |log| log.blocks * BLOCK)
+    tenure_platform::system().stat(&data.join(super::disk::FILE)).map_or(0, |log| log.blocks * BLOCK)
 }
 
 /// Returns the margin for a disk of this size, in bytes: the part of the reserve that does not depend on the log.
@@ -197,7 +197,7 @@ fn trim(path: &Path) -> io::Result<()> {
     let file = open(path)?;
     let unused = file.metadata()?.len().saturating_sub(REPORT_MAX);
     if unused > 0 {
-        platform::system().free_start(&file, unused)?;
+        tenure_platform::system().free_start(&file, unused)?;
     }
     Ok(())
 }
@@ -431,7 +431,7 @@ mod tests {
         let write = |path: &Path, len| {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             // A file system may compress the content, but not this.
-            File::create(path).and_then(|file| platform::system().allocate(&file, len)).unwrap();
+            File::create(path).and_then(|file| tenure_platform::system().allocate(&file, len)).unwrap();
         };
         let trimmed = || {
             trim_reports(data.path());

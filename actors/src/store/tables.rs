@@ -21,9 +21,6 @@
 
 use std::path::Path;
 
-use protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
-use protocol::version::Version;
-use protocol::{Index, LogId};
 use redb::{
     Database, Durability, Key, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
     WriteTransaction,
@@ -31,6 +28,9 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
+use tenure_protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Index, LogId};
 
 use super::StoreError;
 use super::record::{self, RowTable};
@@ -310,7 +310,7 @@ pub(super) fn transaction<T>(
     txn.set_durability(Durability::Immediate).map_err(|error| StoreError::engine("write", path, error))?;
     let result = run(&TableWriter { txn: &txn, path })?;
     // Simulates a slow disk, if a test has asked for that.
-    platform::conditions::delay_log_sync();
+    tenure_platform::conditions::delay_log_sync();
     txn.commit().map_err(|error| StoreError::engine("write", path, error))?;
     Ok(result)
 }

@@ -42,10 +42,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use protocol::durable::{Entry, Persist, SnapMeta};
-use protocol::image::ImageWorkDone;
-use protocol::version::Version;
-use protocol::{LogId, NodeId};
+use tenure_protocol::durable::{Entry, Persist, SnapMeta};
+use tenure_protocol::image::ImageWorkDone;
+use tenure_protocol::version::Version;
+use tenure_protocol::{LogId, NodeId};
 use tokio::sync::oneshot;
 
 use super::commit_times::{CommitTimer, CommitTimes};

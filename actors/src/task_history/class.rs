@@ -3,9 +3,9 @@
 //! The files of a class are called *segments*. Each finished task has a *serial number*, which grows in the order in
 //! which tasks finish.
 
-use protocol::state::TaskStage;
-use protocol::task_history::{HistorySearch, PastTask};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::task_history::{HistorySearch, PastTask};
+use tenure_state::TaskStage;
 
 /// A class of tasks. Each has files of its own, so that a flood of tasks in one class neither evicts the other classes
 /// nor slows down their search.

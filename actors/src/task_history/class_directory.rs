@@ -12,9 +12,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::{PRIVATE, sync_directory};
-use protocol::ClusterTime;
-use protocol::sorting::OrderBy as _;
+use tenure_platform::files::{PRIVATE, sync_directory};
+use tenure_protocol::ClusterTime;
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::class::HistoryClass;
 use super::excerpt::Excerpt;
@@ -87,7 +87,7 @@ impl ClassDirectory {
     /// Writes excerpts durably. All drafts are written and synced before the first one is renamed, so a full disk
     /// changes nothing.
     ///
-    /// `platform::files::Draft` does not fit here. Its `replace_durably` syncs and renames in one step, so an excerpt
+    /// `tenure_platform::files::Draft` does not fit here. Its `replace_durably` syncs and renames in one step, so an excerpt
     /// could replace a damaged segment before the segment's other excerpts are durable. And a `Draft` keeps its file
     /// open until the rename, which would take one file descriptor for each damaged range of a segment.
     pub(super) fn publish(&self, excerpts: &[Excerpt]) -> io::Result<()> {

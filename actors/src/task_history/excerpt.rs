@@ -9,9 +9,9 @@
 //! tasks to a node that lacks them.
 
 use bytes::Bytes;
-use protocol::erasure::TaskSet;
-use protocol::task_history::{GapCause, Mark, PastTask};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::erasure::TaskSet;
+use tenure_protocol::task_history::{GapCause, Mark, PastTask};
 
 use super::frames;
 use super::segment::Segment;

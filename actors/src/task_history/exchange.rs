@@ -3,8 +3,8 @@
 //! A node writes its history while it applies the log. A *gap* is a range of finished tasks that its files lack, for
 //! example because it could not write them at the time. Another node may have these tasks.
 
-use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark};
 
 use super::class::HistoryClass;
 use super::excerpt::Excerpt;

@@ -13,9 +13,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use protocol::replica::{Replica, TaskNews};
-use protocol::task_history::{EndedTask, GapCause, HistoryPage, HistorySearch, Mark};
-use protocol::{ClusterId, ClusterTime, NodeId};
+use tenure_protocol::replica::{Replica, TaskNews};
+use tenure_protocol::task_history::{EndedTask, GapCause, HistoryPage, HistorySearch, Mark};
+use tenure_protocol::{ClusterId, ClusterTime, NodeId};
 
 use super::history_store::HistoryStore;
 

@@ -10,10 +10,10 @@
 
 use std::ops::Range;
 
-use protocol::task_history::{Mark, PastTask};
-use protocol::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_protocol::task_history::{Mark, PastTask};
+use tenure_protocol::wire;
 
 /// Intact frames of tasks that follow each other in a file, with rising serial numbers. There is at least one.
 pub(super) struct Chain<'a> {

@@ -9,11 +9,11 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::erasure::TaskSet;
-use protocol::state::{Answer, Query};
-use protocol::task_history::{HistoryPage, HistorySearch};
-use protocol::{ClusterTime, NodeId};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::erasure::TaskSet;
+use tenure_protocol::task_history::{HistoryPage, HistorySearch};
+use tenure_protocol::{ClusterTime, NodeId};
+use tenure_state::{Answer, Query};
 use tokio::sync::oneshot;
 
 use super::feed::PageCompleter;

@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 
-use protocol::UnixTime;
-use protocol::sorting::OrderBy as _;
-use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch};
+use tenure_protocol::UnixTime;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch};
 
 use super::scan::limit_of;
 

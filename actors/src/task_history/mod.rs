@@ -35,7 +35,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::task_history::EndedTask;
+use tenure_protocol::task_history::EndedTask;
 use tokio::sync::oneshot;
 
 pub(crate) use self::class::is_segment;

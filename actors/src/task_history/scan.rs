@@ -18,8 +18,8 @@
 use std::cmp::Reverse;
 use std::io::ErrorKind;
 
-use protocol::sorting::OrderBy as _;
-use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 
 use super::class::HistoryClass;
 use super::frames;

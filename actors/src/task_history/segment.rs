@@ -24,10 +24,10 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use protocol::task_history::{GapCause, HistorySearch, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime, TaskId, UnixTime};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::task_history::{GapCause, HistorySearch, Mark, PastTask};
+use tenure_protocol::{ClusterId, ClusterTime, TaskId, UnixTime};
 
 use super::frames::{self, Chain};
 

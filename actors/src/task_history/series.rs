@@ -31,9 +31,9 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use protocol::erasure::TaskSet;
-use protocol::task_history::{GapCause, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime};
+use tenure_protocol::erasure::TaskSet;
+use tenure_protocol::task_history::{GapCause, Mark, PastTask};
+use tenure_protocol::{ClusterId, ClusterTime};
 
 use super::class::HistoryClass;
 use super::class_directory::ClassDirectory;

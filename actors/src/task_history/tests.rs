@@ -5,15 +5,15 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use protocol::erasure::TaskSet;
-use protocol::forms::Forms;
-use protocol::replica::TaskNews;
-use protocol::state::TaskStage;
-use protocol::task_history::{EndedTask, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime, NodeId, TaskId, UnixTime};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
+use tenure_protocol::erasure::TaskSet;
+use tenure_protocol::forms::Forms;
+use tenure_protocol::replica::TaskNews;
+use tenure_protocol::task_history::{EndedTask, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
+use tenure_protocol::{ClusterId, ClusterTime, NodeId, TaskId, UnixTime};
+use tenure_state::TaskStage;
 
 use super::feed::{ReplicaPosition, WAITING_MAX};
 use super::history_store::HistoryStore;

@@ -11,9 +11,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use protocol::replica::{HistoryQuestion, TaskNews};
-use protocol::state::Answer;
-use protocol::task_history::{GapCause, HistoryPage};
+use tenure_protocol::replica::{HistoryQuestion, TaskNews};
+use tenure_protocol::task_history::{GapCause, HistoryPage};
+use tenure_state::Answer;
 use tokio::runtime::Handle;
 
 use super::feed::{FeedBatch, ReplicaPosition};

@@ -16,8 +16,8 @@ use std::str::FromStr;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Timestamp, ToSpan as _, ZonedDateTime};
-use protocol::UnixTime;
-use protocol::state::{LocalTime, PlannedTick};
+use tenure_protocol::UnixTime;
+use tenure_state::{LocalTime, PlannedTick};
 
 use crate::zones;
 

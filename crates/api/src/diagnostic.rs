@@ -14,9 +14,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use protocol::text::abridged;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tenure_protocol::text::abridged;
 
 use crate::escaping::line;
 
@@ -333,7 +333,7 @@ impl Diagnostic {
 
 /// Shortens a string that quotes a long input, and removes any token that a user has put in the wrong place.
 fn bounded(text: impl Into<String>) -> String {
-    let text = security::without_secrets(&text.into());
+    let text = tenure_security::without_secrets(&text.into());
     if text.len() > TEXT_MAX { abridged(&text, TEXT_MAX).into_owned() } else { text }
 }
 
@@ -543,7 +543,7 @@ mod tests {
 
     #[test]
     fn no_text_quotes_a_token() {
-        let text = format!("no file `{}`, see tenure-token-file", security::Token::generate().as_str());
+        let text = format!("no file `{}`, see tenure-token-file", tenure_security::Token::generate().as_str());
         let Diagnostic { message, causes, hint, .. } = Diagnostic::new(Code::Usage, &text).cause(&text).hint(&text);
         let shown = "no file `tenure-token-...`, see tenure-token-file";
         assert_eq!([&message, &causes[0], &hint.unwrap()], [shown; 3]);

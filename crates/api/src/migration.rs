@@ -1,6 +1,6 @@
 //! Facts that a task's record holds only as text.
 
-use protocol::state::bounds::NO_ROOM_FOR_RESULT;
+use tenure_state::bounds::NO_ROOM_FOR_RESULT;
 
 use crate::types::{FailureCause, ReleaseCause, Task, TaskState};
 

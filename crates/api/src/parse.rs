@@ -10,9 +10,9 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::DateTimePrinter;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, ZonedDateTime};
-use protocol::sorting::CollectTree as _;
-use protocol::state::{Resources, When};
-use protocol::{SessionId, TaskId, UnixTime};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::{SessionId, TaskId, UnixTime};
+use tenure_state::{Resources, When};
 
 use crate::cron::Cron;
 

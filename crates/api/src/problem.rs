@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use protocol::text::{MAX_REFUSAL, abridged};
+use tenure_protocol::text::{MAX_REFUSAL, abridged};
 
 use crate::diagnostic::{Diagnostic, RETRY_AFTER};
 

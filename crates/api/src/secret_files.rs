@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use security::{FileError, Keyring, KeyringFiles, TlsFiles, unix_time};
+use tenure_security::{FileError, Keyring, KeyringFiles, TlsFiles, unix_time};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::paths;
@@ -52,7 +52,7 @@ pub(crate) mod tests {
     pub(crate) fn keyring(cluster: &str) -> Arc<Keyring> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("secret");
-        std::fs::write(&path, &**security::Secret::generate().to_text()).unwrap();
+        std::fs::write(&path, &**tenure_security::Secret::generate().to_text()).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         open(cluster, Some(path), None).unwrap().unwrap()
     }
@@ -63,7 +63,7 @@ pub(crate) mod tests {
         let path = folder.path().join("photos.secret");
         let error = open("photos", Some(path.clone()), None).unwrap_err();
         assert!(error.hint.unwrap().contains(&format!("tenure secret new > {}", path.display())));
-        std::fs::write(&path, &**security::Secret::generate().to_text()).unwrap();
+        std::fs::write(&path, &**tenure_security::Secret::generate().to_text()).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         let error = open("photos", Some(path.clone()), None).unwrap_err();
         assert_eq!(error.hint.unwrap(), format!("run `chmod 600 {}`", path.display()));

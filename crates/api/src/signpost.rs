@@ -20,8 +20,8 @@ use std::os::unix::net;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use platform::Listener;
 use serde::{Deserialize, Serialize};
+use tenure_platform::Listener;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -47,7 +47,7 @@ pub struct Signpost {
 impl Signpost {
     /// Takes the name for the port of a node.
     pub fn bind(directions: &Directions) -> io::Result<Self> {
-        let name = platform::system().abstract_address(name(directions.listen.port()).as_bytes())?;
+        let name = tenure_platform::system().abstract_address(name(directions.listen.port()).as_bytes())?;
         let listener = net::UnixListener::bind_addr(&name)?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener, text: serde_json::to_vec(directions)? })
@@ -71,12 +71,12 @@ impl Signpost {
 /// too.
 pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(Directions, u32)> {
     // The portable fallback, which macOS uses, has no abstract sockets.
-    if platform::is_portable() {
+    if tenure_platform::is_portable() {
         return None;
     }
     let stream = UnixStream::connect(format!("\0{}", name(dialled.port()))).await.ok()?;
     let user = stream.peer_cred().ok()?.uid();
-    let listeners = platform::system().listeners(dialled.port());
+    let listeners = tenure_platform::system().listeners(dialled.port());
     let trusted_listeners = trusted_listeners(&listeners, dialled.ip(), is_any_address);
     if !trusted_listeners.iter().any(|listener| listener.user == user) {
         return None;

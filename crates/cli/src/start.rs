@@ -4,8 +4,8 @@
 //! in this crate, which is optimised for size and built in parallel with the library. Otherwise they would be compiled
 //! in the binary's crate, which is built last.
 
-use api::diagnostic::Diagnostic;
 use futures_util::future::LocalBoxFuture;
+use tenure_api::diagnostic::Diagnostic;
 
 use crate::access;
 use crate::actors;

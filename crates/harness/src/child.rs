@@ -50,7 +50,7 @@ impl Child {
         command.stdin(Stdio::null()).stderr(out.try_clone()?).stdout(out).process_group(0);
         // The watchdog kills the child's group if this process dies. Until the watchdog knows the child, the kernel's
         // signal at the parent's death protects against an orphan.
-        platform::end_with_this_thread(&mut command);
+        tenure_platform::end_with_this_thread(&mut command);
         watchdog::start()?;
         // The kernel sends that signal when the starting thread ends, so `launcher` uses a thread that never ends.
         let child = Self {
@@ -126,7 +126,7 @@ impl Child {
         }
         let has_died_of_sigterm =
             self.exit_status.is_some_and(|status| status.signal() == Some(Signal::SIGTERM as i32));
-        if self.has_survivors && has_died_of_sigterm && platform::system().group_runs(self.group()) {
+        if self.has_survivors && has_died_of_sigterm && tenure_platform::system().group_runs(self.group()) {
             self.is_wrapper = true;
             return None;
         }
@@ -199,7 +199,7 @@ pub(super) const LINES_SHOWN: usize = 8;
 /// in process groups of their own, which a pause must reach, too. Only Linux can list processes.
 fn descendant_groups(group: Pid) -> BTreeSet<Pid> {
     let (processes, mut groups, mut members) =
-        (platform::system().processes(), BTreeSet::from([group]), BTreeSet::new());
+        (tenure_platform::system().processes(), BTreeSet::from([group]), BTreeSet::new());
     // Each iteration adds one process that is in a known group or has a known parent. If it leads a group, that group
     // becomes known, too.
     while let Some(found) = processes.iter().find(|process| {

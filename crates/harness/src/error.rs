@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// The reason why a cluster did not start.
 #[derive(Debug, thiserror::Error)]

@@ -24,6 +24,6 @@ pub use probe::ask;
 pub use processes::Processes;
 pub use proxy::ProxyState;
 pub use runtime::runtime;
-pub use sdk::os::ports::{Reserved as ReservedPort, reserve as reserve_ports};
 pub use settings::{Application, Settings};
+pub use tenure_sdk::os::ports::{Reserved as ReservedPort, reserve as reserve_ports};
 pub use testbed::{Rules, Testbed};

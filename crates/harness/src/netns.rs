@@ -21,10 +21,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use api::diagnostic::{Code, Diagnostic};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::{Pid, Uid};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use super::launcher;
 
@@ -144,7 +144,7 @@ impl Network {
             let path = format!("{NETNS_DIRECTORY}/{}", self.router());
             let failed = |why: String| NetworkError::Failed { command: format!("enter {path}"), why };
             let file = std::fs::File::open(&path).map_err(|error| failed(error.to_string()))?;
-            platform::system().enter_network(&file).map_err(|error| failed(error.to_string()))
+            tenure_platform::system().enter_network(&file).map_err(|error| failed(error.to_string()))
         };
         std::thread::scope(|scope| match scope.spawn(|| enter().map(|()| work())).join() {
             Ok(result) => result,
@@ -196,7 +196,7 @@ impl Drop for Network {
 
 /// Checks that this user and this machine can have a network.
 fn check() -> Result<(), NetworkError> {
-    if platform::is_portable() {
+    if tenure_platform::is_portable() {
         return Err(NetworkError::Missing("only Linux has network namespaces".into()));
     }
     if !Uid::effective().is_root() {

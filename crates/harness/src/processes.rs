@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use api::cluster::status;
-use api::types::Status;
 use serde::de::DeserializeOwned;
+use tenure_api::cluster::status;
+use tenure_api::types::Status;
 
 use crate::child::{Child, LINES_SHOWN};
 use crate::error::{StartError, io};
@@ -313,13 +313,13 @@ impl Processes {
         // The configuration file of this machine belongs to another node.
         command
             .env_remove("TENURE_CONFIG")
-            .env_remove(platform::partition::VARIABLE)
-            .env_remove(platform::conditions::VARIABLE);
+            .env_remove(tenure_platform::partition::VARIABLE)
+            .env_remove(tenure_platform::conditions::VARIABLE);
         if self.settings.has_partitions {
-            command.env(platform::partition::VARIABLE, self.partition_directory(index));
+            command.env(tenure_platform::partition::VARIABLE, self.partition_directory(index));
         }
         if self.settings.has_conditions {
-            command.env(platform::conditions::VARIABLE, self.conditions_directory(index));
+            command.env(tenure_platform::conditions::VARIABLE, self.conditions_directory(index));
         }
         match &self.settings.application {
             Some(_) => self.configure(index, &mut command),
@@ -342,7 +342,13 @@ impl Processes {
         // Only the original nodes are detached, and not those that are added later.
         if self.settings.is_detached && index < self.settings.nodes {
             let (program, parent) = (program.display().to_string(), std::process::id().to_string());
-            wrapper.extend([program, sdk::handler::exec::WRAPPER.into(), parent, "--detach".into(), "--".into()]);
+            wrapper.extend([
+                program,
+                tenure_sdk::handler::exec::WRAPPER.into(),
+                parent,
+                "--detach".into(),
+                "--".into(),
+            ]);
         }
         let Some((first, rest)) = wrapper.split_first() else { return Command::new(program) };
         let mut command = Command::new(first);
@@ -473,7 +479,7 @@ impl Processes {
         self.folder.join(format!("{}.unreachable", self.nodes[index].label))
     }
 
-    /// Returns the directory in which a test puts the files that inject [conditions](platform::conditions) into a node,
+    /// Returns the directory in which a test puts the files that inject [conditions](tenure_platform::conditions) into a node,
     /// such as a slow log or stalled writes.
     #[must_use]
     pub fn conditions_directory(&self, index: usize) -> PathBuf {

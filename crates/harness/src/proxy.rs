@@ -229,7 +229,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
-    use protocol::split_mix;
+    use tenure_protocol::split_mix;
 
     use super::*;
 

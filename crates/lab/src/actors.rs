@@ -1,7 +1,7 @@
 //! The durable actors that a node hosts with `--demo-actors`, for trials, benchmarks and tests.
 
-use sdk::actors::{ActorError, DurableActor, Turn};
 use serde::{Deserialize, Serialize};
+use tenure_sdk::actors::{ActorError, DurableActor, Turn};
 
 /// A counter. It adds each message to its state, and replies with the sum.
 #[derive(Clone, Copy, Debug)]

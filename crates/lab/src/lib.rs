@@ -8,7 +8,7 @@ pub mod demo;
 pub mod dev;
 pub mod process_table;
 
-cli::commands! {
+tenure_cli::commands! {
     bench::Args => bench::run,
     bench::primitives::HoldArgs => bench::primitives::hold,
     demo::Args => demo::run,

@@ -1,7 +1,7 @@
 //! The nodes of a cluster of child processes, as one table.
 
-use cli::shell::output::{Output, Paint};
-use harness::Processes;
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_harness::Processes;
 
 /// Returns the column headings and the rows of the table: the addresses of each node, and its role and state at this
 /// moment.

@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::consensus::{Config, Consensus, Effect, Input};
-use protocol::durable::{Ballot, Durable, Genesis};
-use protocol::effects::Role;
-use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile};
+use tenure_protocol::consensus::{Config, Consensus, Effect, Input};
+use tenure_protocol::durable::{Ballot, Durable, Genesis};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile};
 
 /// Three cores, and the inputs that are in flight to them. Each input has the index of its core.
 struct Cluster {

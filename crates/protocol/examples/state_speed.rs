@@ -8,8 +8,8 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::state::{ClusterChange, Command, ImageRestorer, MasterCommand, Operation, Outcome, Put, State, TaskSpec};
-use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use tenure_protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use tenure_state::{ClusterChange, Command, ImageRestorer, MasterCommand, Operation, Outcome, Put, State, TaskSpec};
 
 /// The number of commands of each kind that are applied.
 const COUNT: u64 = 200_000;

@@ -27,14 +27,14 @@ mod operations;
 mod queries;
 mod request;
 
-pub use state::access::{Access, ClientRole, EXEC, HIDDEN};
+pub use tenure_state::access::{Access, ClientRole, EXEC, HIDDEN};
 
 pub use self::checked_read::CheckedRead;
 pub use self::jobs::{depends_on_job, judge_job};
 pub use self::request::{AccessRequest, NodeRequest};
-pub use crate::state::migration::{ATTACHED, attached_to};
-use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, ScheduleOrder, TaskEffect};
 use crate::types::{SessionId, TaskId};
+pub use tenure_state::migration::{ATTACHED, attached_to};
+use tenure_state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, ScheduleOrder, TaskEffect};
 
 /// An object that a request names only by its id, so that its name is not known here. For example, a request to cancel
 /// `t42` does not say the type of that task. The caller must look the name up, and check it against the prefix.

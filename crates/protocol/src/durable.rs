@@ -20,7 +20,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-pub use state::configuration::{ConfState, SnapMeta};
+pub use tenure_state::configuration::{ConfState, SnapMeta};
 
 use crate::image::{ImageWork, ImageWorkDone};
 use crate::types::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};

@@ -100,7 +100,7 @@ pub enum Event {
         /// The number of the call.
         call: u64,
         /// Its result.
-        result: Result<crate::state::Answer, client::CallError>,
+        result: Result<tenure_state::Answer, client::CallError>,
     },
     /// A session of the application is valid at least until this time. The client renews it automatically.
     Kept {

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
-use crate::state::EPOCHS_MAX;
 use crate::types::{ClusterId, Epoch, Index, LogId};
+use tenure_state::EPOCHS_MAX;
 
 /// The latest epochs of a cluster's log. The default knows nothing, and conflicts with no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -19,10 +19,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::durable::SnapMeta;
-pub use crate::state::CHUNK_BYTES;
-use crate::state::State;
 use crate::types::{LogId, NodeId};
 use crate::version::Version;
+pub use tenure_state::CHUNK_BYTES;
+use tenure_state::State;
 
 /// A request to the store about images. The store handles these requests in order with its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -45,10 +45,9 @@ pub mod worker;
 
 pub use effects::{Effects, Event, LocalInput, OutgoingMessage};
 pub use profile::Profile;
-pub use state;
 #[cfg(test)]
-use state::dice;
+use tenure_state::dice;
 #[doc(hidden)]
-pub use state::{coverage, deliberate_bugs, forms, sorting};
-pub use state::{erasure, events, profile, split_mix, task_history, text, types, version, waits, wire};
+pub use tenure_state::{coverage, deliberate_bugs, forms, sorting};
+pub use tenure_state::{erasure, events, profile, split_mix, task_history, text, types, version, waits, wire};
 pub use types::*;

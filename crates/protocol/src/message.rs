@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::durable::Payload;
 use crate::history::Span;
 use crate::replica::{ClockMessage, Departure};
-use crate::state::{Answer, Command};
 use crate::{archive, client, consensus, founding, image, master, wire, worker};
+use tenure_state::{Answer, Command};
 
 /// The content of a message. Each variant belongs to the state machine that receives it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -198,14 +198,14 @@ mod tests {
 
     use super::*;
     use crate::durable::Entry;
-    use crate::state::Operation;
     use crate::{ClusterTime, Epoch, Fence, Index, LogId, Nanos, Seq, SessionId};
+    use tenure_state::Operation;
 
     #[test]
     fn forms_never_change() {
         let mut forms = crate::forms::Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/forms.txt"));
         forms.check::<Body>("Body");
-        crate::state::inspection::check_forms(&mut forms);
+        tenure_state::inspection::check_forms(&mut forms);
         forms.finish();
     }
 

@@ -10,7 +10,7 @@
 //! * The bugs can be switched on only in this crate's unit tests and with the cargo feature `mutants`. In other builds,
 //!   `is_on` always returns `false`.
 
-state::deliberate_bugs! {
+tenure_state::deliberate_bugs! {
     if any(test, feature = "mutants");
 
     /// Sends messages before the data that they depend on is durable.

@@ -125,10 +125,10 @@ mod tests {
     use super::*;
     use crate::access::EXEC;
     use crate::client::{Origin, RequestBody};
-    use crate::state::{
+    use crate::types::{Epoch, Index, LogId, Seq, SessionId};
+    use tenure_state::{
         ClientEnd, NewJoinToken, Operation, Options, Put, RosterChange, TaskDefinition, TaskSpec, TokenHash,
     };
-    use crate::types::{Epoch, Index, LogId, Seq, SessionId};
 
     const WORKER: NodeId = NodeId(7);
 
@@ -154,7 +154,8 @@ mod tests {
         ];
         let hook = TaskDefinition::from(TaskSpec::new(EXEC, ""));
         let options =
-            [(0, state::with_fields!(Options { on_failure: Some(hook.into()), ..Options::new() }).into())].into();
+            [(0, tenure_state::with_fields!(Options { on_failure: Some(hook.into()), ..Options::new() }).into())]
+                .into();
         let forbidden = [
             write(Operation::SubmitWith { tasks: vec![TaskSpec::new("a", "")], plans: Default::default(), options }),
             write(Operation::Submit(vec![TaskSpec::new(EXEC, "")])),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use protocol::version::Version;
+use tenure_protocol::version::Version;
 
 /// Our crates from the bottom up: the directory, and the crates of ours that it may use.
 const LAYERS: [(&str, &[&str]); 15] = [

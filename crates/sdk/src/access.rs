@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use protocol::access::Access;
-use protocol::state::TokenView;
-use security::Token;
+use tenure_protocol::access::Access;
+use tenure_security::Token;
+use tenure_state::TokenView;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

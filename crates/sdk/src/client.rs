@@ -23,17 +23,17 @@ mod version;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::KeptSession;
-use api::diagnostic::Diagnostic;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::bounds::Quota;
-use protocol::state::{
+use tenure_actors::KeptSession;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::version::Version;
+use tenure_protocol::{NodeId, Profile, SessionId, TaskId};
+use tenure_state::bounds::Quota;
+use tenure_state::{
     Answer, ClientEnd, OpenSession, Operation, PrefixQuota, Query, RightId, RightLine, Room, SessionView, Summary,
     TaskView, UnexpectedAnswer, WorkerView,
 };
-use protocol::version::Version;
-use protocol::{NodeId, Profile, SessionId, TaskId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 pub use self::internals::ClientInternals;
@@ -95,7 +95,7 @@ pub struct Client {
     claim_permits: Arc<Semaphore>,
     /// If this client was given to a task's handler, the worker slot of that attempt. See `lending`.
     pub(crate) slot: Slot,
-    /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
+    /// The [depth](tenure_protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
     /// handlers that wait for its current message in a chain of nested calls. It is zero for an attempt or a turn.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
@@ -148,10 +148,10 @@ pub trait Backend: Send + Sync + 'static {
     fn end(&self, session: SessionId);
 
     /// The node in whose process this client runs, with its incarnation, if there is one.
-    fn host(&self) -> Option<protocol::state::Host>;
+    fn host(&self) -> Option<tenure_state::Host>;
 
     /// Returns the router for messages to sharded actors, if this transport has links.
-    fn router(&self) -> Option<actors::router::Router> {
+    fn router(&self) -> Option<tenure_actors::router::Router> {
         None
     }
 
@@ -161,7 +161,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns the cluster that has responded last, if the transport can outlive a cluster. A node cannot.
-    fn cluster(&self) -> Option<protocol::ClusterId> {
+    fn cluster(&self) -> Option<tenure_protocol::ClusterId> {
         None
     }
 
@@ -177,14 +177,14 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Opens the content of an upload, for a command that runs on this node.
-    fn open_upload(&self, _hash: protocol::state::UploadHash) -> BoxFuture<'_, Result<std::fs::File, TaskError>> {
+    fn open_upload(&self, _hash: tenure_state::UploadHash) -> BoxFuture<'_, Result<std::fs::File, TaskError>> {
         Box::pin(std::future::ready(Err(TaskError::fatal("this worker cannot receive files"))))
     }
 
     /// Returns the wall-clock time, from which the first run of a schedule is computed. A test cluster can move it
     /// forward.
-    fn date(&self) -> protocol::UnixTime {
-        protocol::UnixTime(actors::unix_ms())
+    fn date(&self) -> tenure_protocol::UnixTime {
+        tenure_protocol::UnixTime(tenure_actors::unix_ms())
     }
 
     /// Returns the switch with which a test cluster pauses the guards of this client.

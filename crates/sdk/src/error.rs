@@ -11,14 +11,14 @@
 use std::fmt;
 use std::time::Duration;
 
-use actors::links::cluster::StoredAnswer;
-use api::diagnostic::{Code, Diagnostic, ErrorReason, RETRY_AFTER};
-use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
-use protocol::replica::WAITING_MAX;
-use protocol::state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_MAILBOX, MAX_REPLY_BYTES, unit_of};
-use protocol::state::{ActorFailure, RefusalCode, Refused, Room, Submitted, UnexpectedAnswer};
-use protocol::text::{MAX_REFUSAL, abridged};
-use protocol::{Fence, NodeId, Revision, SessionId, TaskId};
+use tenure_actors::links::cluster::StoredAnswer;
+use tenure_api::diagnostic::{Code, Diagnostic, ErrorReason, RETRY_AFTER};
+use tenure_protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
+use tenure_protocol::replica::WAITING_MAX;
+use tenure_protocol::text::{MAX_REFUSAL, abridged};
+use tenure_protocol::{Fence, NodeId, Revision, SessionId, TaskId};
+use tenure_state::bounds::{MAX_CLAIM_VALUE, MAX_IMPORTED_PARENTS, MAX_MAILBOX, MAX_REPLY_BYTES, unit_of};
+use tenure_state::{ActorFailure, RefusalCode, Refused, Room, Submitted, UnexpectedAnswer};
 
 use crate::job_refusal::JobRefusal;
 use crate::migration::remedies::{has_remedy, is_cluster_full};
@@ -547,7 +547,7 @@ const METHODS: [(&str, &str); 10] = [
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::bounds::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
+    use tenure_state::bounds::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
 
     use super::*;
 
@@ -641,7 +641,7 @@ mod tests {
         assert_eq!(large(65, MAX_LABELS), "65 labels exceed the limit of 64");
         assert_eq!(large(17, MAX_TASK_LIMITS), "17 names of limits for one task exceed the limit of 16");
         assert!(large(1_025, MAX_FORGOTTEN).starts_with("1025 tasks"));
-        assert_eq!(large(1_048_577, protocol::wire::MAX_VALUE), "1048577 bytes exceed the limit of 1048576");
+        assert_eq!(large(1_048_577, tenure_protocol::wire::MAX_VALUE), "1048577 bytes exceed the limit of 1048576");
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::CallWork;
-use protocol::state::{Answer, OpenSession, Query};
-use protocol::version::Version;
-use protocol::{Profile, Revision, SessionId};
+use tenure_actors::KeptSession;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Profile, Revision, SessionId};
+use tenure_state::{Answer, OpenSession, Query};
 
 use crate::client::{Backend, Client};
 use crate::error::Error;
@@ -42,7 +42,7 @@ impl Backend for Nowhere {
 
     fn end(&self, _: SessionId) {}
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         None
     }
 }

@@ -1,6 +1,6 @@
 //! The refusals of requests that do not fit the present state of a job.
 
-use protocol::state::{Refusal, RefusalCode};
+use tenure_state::{Refusal, RefusalCode};
 
 /// The reason why a job has refused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,13 +7,13 @@
 //! adds advice to those about a full quota. In the names of the codes, `PLANNED` refers to a task with a start time, a
 //! deadline or dependencies, and `SURVIVOR` to a task with the option `survive_outage`.
 
-use api::parse::memory_text;
-use api::text::quoted;
-use protocol::TaskId;
-use protocol::state::bounds::{
+use tenure_api::parse::memory_text;
+use tenure_api::text::quoted;
+use tenure_protocol::TaskId;
+use tenure_state::bounds::{
     MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_PREFIX_QUOTAS, MAX_STEP_NAME, MAX_TREE_LEVELS, MAX_WAIT, QUOTAS,
 };
-use protocol::state::{Refusal, RefusalCode, Resources};
+use tenure_state::{Refusal, RefusalCode, Resources};
 
 /// Returns the message for a rejection.
 pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, prefix, .. }: &Refusal) -> String {

@@ -9,16 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::{KeptSession, Remote, RemoteSettings};
-use api::address::WRITE_ADDRESS;
-use api::diagnostic::{Code, Diagnostic};
-use api::secret_files;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallError, CallWork};
-use protocol::state::{Answer, OpenSession};
-use protocol::{NodeId, Profile, SessionId};
-use security::Keyring;
+use tenure_actors::{KeptSession, Remote, RemoteSettings};
+use tenure_api::address::WRITE_ADDRESS;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::secret_files;
+use tenure_protocol::client::{CallError, CallWork};
+use tenure_protocol::{NodeId, Profile, SessionId};
+use tenure_security::Keyring;
+use tenure_state::{Answer, OpenSession};
 
 use crate::client::{self, Backend, Client};
 use crate::error::{Error, StartError};
@@ -117,7 +117,7 @@ impl Client {
 
     async fn begin(settings: ClientSettings, keyring: Option<Arc<Keyring>>) -> Result<Self, StartError> {
         let ClientSettings { cluster, nodes, profile, insecure } = settings;
-        let nodes = api::parse::addresses(nodes);
+        let nodes = tenure_api::parse::addresses(nodes);
         let nodes = tokio::task::spawn_blocking(move || resolve(&nodes))
             .await
             .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "cannot resolve the host names of the nodes")))
@@ -168,7 +168,7 @@ impl Backend for RemoteBackend {
     }
 
     /// Returns `None`, because this client does not run in the process of a node.
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         None
     }
 
@@ -178,7 +178,7 @@ impl Backend for RemoteBackend {
     }
 
     /// Returns the router for messages to sharded actors.
-    fn router(&self) -> Option<actors::router::Router> {
+    fn router(&self) -> Option<tenure_actors::router::Router> {
         Some(self.remote.router())
     }
 
@@ -187,7 +187,7 @@ impl Backend for RemoteBackend {
         self.remote.client().calls()
     }
 
-    fn cluster(&self) -> Option<protocol::ClusterId> {
+    fn cluster(&self) -> Option<tenure_protocol::ClusterId> {
         self.remote.cluster()
     }
 }
@@ -212,7 +212,7 @@ fn resolve(nodes: &[String]) -> Result<BTreeMap<String, Vec<SocketAddr>>, Diagno
         let unusable = |why: String| {
             Diagnostic::new(Code::Config, format!("the address `{node}` cannot be used: {why}")).hint(WRITE_ADDRESS)
         };
-        api::address::check(node).map_err(unusable)?;
+        tenure_api::address::check(node).map_err(unusable)?;
         let addresses: &mut Vec<SocketAddr> = found.entry(node.clone()).or_default();
         match node.to_socket_addrs() {
             Ok(resolved) => addresses.extend(resolved),

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use actors::links::cluster;
-use actors::store::StoreError;
-use api::diagnostic::{Code, Diagnostic};
+use tenure_actors::links::cluster;
+use tenure_actors::store::StoreError;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::error::StartError;
 
@@ -15,23 +15,25 @@ fn system(error: &io::Error) -> StartError {
 }
 
 /// Explains why the node's internal actors did not start.
-pub fn node_runtime(error: actors::StartError) -> StartError {
+pub fn node_runtime(error: tenure_actors::StartError) -> StartError {
     StartError::new(match error {
-        actors::StartError::Profile(why) => Diagnostic::new(Code::Config, format!("inconsistent profile: {why}")),
-        actors::StartError::Store(error) => store(&error),
-        actors::StartError::Links(error) => links(&error),
-        actors::StartError::Copy { at, .. } => Diagnostic::new(Code::DataFolder, error.to_string())
+        tenure_actors::StartError::Profile(why) => {
+            Diagnostic::new(Code::Config, format!("inconsistent profile: {why}"))
+        }
+        tenure_actors::StartError::Store(error) => store(&error),
+        tenure_actors::StartError::Links(error) => links(&error),
+        tenure_actors::StartError::Copy { at, .. } => Diagnostic::new(Code::DataFolder, error.to_string())
             .cause("two processes with the same identity could lose acknowledged writes")
             .hint(format!(
                 "to move the node, stop the process at {at} first; to add a node, use an empty directory and --join \
                  {at}"
             )),
-        actors::StartError::Yielded(why) => Diagnostic::new(Code::DataFolder, why),
-        actors::StartError::MustVote => Diagnostic::new(Code::Config, error.to_string())
+        tenure_actors::StartError::Yielded(why) => Diagnostic::new(Code::DataFolder, why),
+        tenure_actors::StartError::MustVote => Diagnostic::new(Code::Config, error.to_string())
             .hint("start it without that flag until other nodes vote, or move the directory to a node that may vote"),
-        actors::StartError::OtherWorker { .. } => Diagnostic::new(Code::DataFolder, error.to_string())
+        tenure_actors::StartError::OtherWorker { .. } => Diagnostic::new(Code::DataFolder, error.to_string())
             .hint("use an empty data directory and another join token"),
-        actors::StartError::System(error) => return system(&error),
+        tenure_actors::StartError::System(error) => return system(&error),
     })
 }
 

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use api::diagnostic::Code;
-use protocol::state::bounds::{
+use tenure_api::diagnostic::Code;
+use tenure_state::bounds::{
     MAX_CHILDREN, MAX_QUEUED_SIGNALS, MAX_SOURCES, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_UNDO,
 };
-use protocol::state::{Refusal, RefusalCode};
+use tenure_state::{Refusal, RefusalCode};
 
 /// The reason why the cluster has refused a step or a signal.
 ///
@@ -162,8 +162,8 @@ impl std::error::Error for StepRefusal {}
 
 #[cfg(test)]
 mod tests {
-    use api::diagnostic::Diagnostic;
-    use protocol::state::Refused;
+    use tenure_api::diagnostic::Diagnostic;
+    use tenure_state::Refused;
 
     use super::*;
     use crate::error::Error;

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 /// noticed.
 ///
 /// ```
-/// use security::Secret;
+/// use tenure_security::Secret;
 ///
 /// let text = Secret::generate().to_text();
 /// assert!(text.parse::<Secret>().is_ok());

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 /// 256 random bits that identify a client, as text.
 ///
 /// ```
-/// use security::Token;
+/// use tenure_security::Token;
 ///
 /// let token = Token::generate();
 /// assert!(token.as_str().starts_with("tenure-token-"));

@@ -21,7 +21,7 @@ use crate::types::{ClusterTime, NodeId};
 /// `120` is the place before both.
 ///
 /// ```
-/// use state::events::EventId;
+/// use tenure_state::events::EventId;
 ///
 /// let first: EventId = "120-1".parse().unwrap();
 /// assert!(first > "120-0-7".parse().unwrap() && first < "121".parse().unwrap());

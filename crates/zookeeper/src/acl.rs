@@ -11,9 +11,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use base64::Engine as _;
-use protocol::state::bounds::MAX_ACCESS_BYTES;
-use protocol::state::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
 use sha1::{Digest as _, Sha1};
+use tenure_state::bounds::MAX_ACCESS_BYTES;
+use tenure_state::{AccessList, AccessRule, Caller, Network, Permissions, Principal};
 
 use crate::wire::{Acl, Code};
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use md5::{Digest as _, Md5};
-use protocol::text::hex;
+use tenure_protocol::text::hex;
 
 use crate::jaas::Users;
 

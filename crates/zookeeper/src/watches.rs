@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::state::parent_of;
+use tenure_state::parent_of;
 
 use crate::gateway::ConnectionId;
 use crate::wire::EventKind;

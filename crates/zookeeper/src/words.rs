@@ -20,8 +20,8 @@ use std::iter::once;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::SessionId;
-use protocol::state::{Caller, Permissions, Tree, parent_of};
+use tenure_protocol::SessionId;
+use tenure_state::{Caller, Permissions, Tree, parent_of};
 
 use crate::gateway::{Config, ConnectionId, EnsembleView, ServerMode, Service};
 use crate::watches::WatchTable;

@@ -11,9 +11,9 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use protocol::SessionId;
-use protocol::state::bounds::{MAX_IDLE, MAX_PATH};
-use protocol::state::{Caller, Life, Stepped, TreeFault, TreeResult, TreeStep};
+use tenure_protocol::SessionId;
+use tenure_state::bounds::{MAX_IDLE, MAX_PATH};
+use tenure_state::{Caller, Life, Stepped, TreeFault, TreeResult, TreeStep};
 
 use crate::acl;
 use crate::wire::{Code, Create, Reply, Request, op};

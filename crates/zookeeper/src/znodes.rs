@@ -12,8 +12,8 @@ use std::cell::Cell;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use protocol::SessionId;
-use protocol::state::{self, AccessList, AccessRule, Caller, Life, Permissions, Principal, Tree, is_path};
+use tenure_protocol::SessionId;
+use tenure_state::{AccessList, AccessRule, Caller, Life, Permissions, Principal, Tree, is_path};
 
 use crate::acl;
 use crate::wire::{Code, MultiResult, Reply, Request, Stat};
@@ -116,7 +116,7 @@ impl Znodes {
     }
 
     /// Converts the metadata that the tree records for a key into ZooKeeper's `Stat`.
-    pub(crate) fn stat_of(&self, stat: &state::Stat, is_root: bool) -> Stat {
+    pub(crate) fn stat_of(&self, stat: &tenure_state::Stat, is_root: bool) -> Stat {
         // The root also has the child `zookeeper`, unless the tree counts a key of that name already.
         let has_extra_child = is_root && self.tree.stat(SYSTEM).is_none();
         Stat {

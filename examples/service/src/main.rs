@@ -132,7 +132,7 @@ async fn follow(client: &Client, session: &Session, name: &str, size: &AtomicU32
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt()
-        .with_env_filter("info,ractor=warn,ractor_cluster=error,membership=error")
+        .with_env_filter("info,ractor=warn,ractor_cluster=error,tenure_membership=error")
         .with_writer(std::io::stderr)
         .init();
     let recorder = PrometheusBuilder::new().install_recorder()?;

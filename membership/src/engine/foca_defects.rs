@@ -9,9 +9,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use foca::{Codec as _, Foca, Header, Member, Message, OwnedNotification, State, Timer};
-use protocol::{Incarnation, NodeId};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use tenure_protocol::{Incarnation, NodeId};
 
 use super::outbox::FocaOutbox;
 use crate::broadcasts::SharedBroadcasts;

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use foca::State;
-use protocol::{Nanos, NodeId};
+use tenure_protocol::{Nanos, NodeId};
 
 use super::neighbours::FocaMember;
 use super::table::Absence;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::{Epoch, Incarnation, NodeId};
+use tenure_protocol::{Epoch, Incarnation, NodeId};
 
 use crate::broadcasts::{self, Tagged};
 use crate::identity::Identity;

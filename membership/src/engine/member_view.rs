@@ -32,7 +32,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use foca::{Header, Message as FocaMessage, State};
-use protocol::{Nanos, NodeId};
+use tenure_protocol::{Nanos, NodeId};
 
 use super::neighbours::FocaMember;
 use super::settings::sized_config;

@@ -68,9 +68,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::{Foca, OwnedNotification, Timer};
-use protocol::{Epoch, Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use tenure_protocol::{Epoch, Incarnation, Nanos, NodeId};
 
 use crate::broadcasts::{self, Item, SharedBroadcasts};
 use crate::codec::{self, Codec};

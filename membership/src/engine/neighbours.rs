@@ -16,9 +16,9 @@
 //! * foca gets a report about a listed member only after the member is loaded.
 
 use foca::{State, Timer};
-use protocol::NodeId;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use tenure_protocol::NodeId;
 
 use super::table::MemberRecord;
 use super::{Engine, Identity};

@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use foca::Timer;
-use protocol::Nanos;
+use tenure_protocol::Nanos;
 
 use super::{Engine, Identity};
 

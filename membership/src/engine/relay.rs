@@ -11,8 +11,8 @@
 //! of the engine check `is_confined`, and compare its member table with the voters' tables.
 
 use foca::{Header, Message};
-use protocol::NodeId;
 use rand::seq::IndexedRandom;
+use tenure_protocol::NodeId;
 
 use super::neighbours::FocaMember;
 use super::table::MemberRecord;

@@ -31,8 +31,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::Nanos;
-use protocol::sorting::CollectTree as _;
+use tenure_protocol::Nanos;
+use tenure_protocol::sorting::CollectTree as _;
 
 use super::table::MemberRecord;
 use super::{Engine, EnginePhase, GossipEffects};

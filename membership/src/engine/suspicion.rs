@@ -28,7 +28,7 @@
 use std::time::Duration;
 
 use foca::{Message as FocaMessage, Timer};
-use protocol::Nanos;
+use tenure_protocol::Nanos;
 
 use super::table::MemberRecord;
 use super::timers::DueTimer;

@@ -45,10 +45,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use foca::State;
-use protocol::sorting::OrderBy as _;
-use protocol::wire;
-use protocol::{Nanos, NodeId};
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::wire;
+use tenure_protocol::{Nanos, NodeId};
 
 use super::table::{Absence, MemberRecord, PARTS};
 use super::{Engine, GossipEffects, Identity};

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::State;
-use protocol::split_mix::mix;
-use protocol::{Nanos, NodeId};
+use tenure_protocol::split_mix::mix;
+use tenure_protocol::{Nanos, NodeId};
 
 use crate::identity::Identity;
 use crate::member::{LOG_TAG, Member, MemberState, Tags};

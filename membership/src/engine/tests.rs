@@ -5,7 +5,7 @@ use foca::Codec as _;
 use rand::seq::IndexedRandom;
 
 use super::*;
-use protocol::Incarnation;
+use tenure_protocol::Incarnation;
 
 use crate::codec::Codec;
 use crate::identity::tests::drawn;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use foca::Timer;
-use protocol::Nanos;
+use tenure_protocol::Nanos;
 
 use crate::identity::Identity;
 

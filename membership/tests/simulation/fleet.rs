@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use membership::{GossipTiming, LOG_TAG, MemberState, ViewEvent};
 use rand::RngExt;
+use tenure_membership::{GossipTiming, LOG_TAG, MemberState, ViewEvent};
 
 use crate::world::{World, id};
 use crate::{SECOND, count};

@@ -16,9 +16,9 @@ mod world;
 
 use std::time::Duration;
 
-use membership::{GossipTiming, MemberState, ViewEvent};
-use protocol::Nanos;
 use rand::RngExt;
+use tenure_membership::{GossipTiming, MemberState, ViewEvent};
+use tenure_protocol::Nanos;
 use world::{World, id};
 
 const SECOND: Duration = Duration::from_secs(1);

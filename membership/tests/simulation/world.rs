@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::engine::{Engine, GossipEffects, Input, InternPool, Setup};
-use membership::{GossipTiming, LOG_TAG, MemberState, Tags, VOTER, View, ViewEvent};
-use protocol::{Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use tenure_membership::engine::{Engine, GossipEffects, Input, InternPool, Setup};
+use tenure_membership::{GossipTiming, LOG_TAG, MemberState, Tags, VOTER, View, ViewEvent};
+use tenure_protocol::{Incarnation, Nanos, NodeId};
 
 /// The simulated nodes and their network.
 pub struct World {
@@ -220,7 +220,7 @@ impl World {
             let (Some(engine), Some(replayed)) = (&node.engine, &node.replayed) else { continue };
             let view = engine.view();
             let brief = |view: &View| -> Vec<_> {
-                let row = |m: &membership::Member| (m.node, m.incarnation, m.state, m.tags.clone(), m.addr);
+                let row = |m: &tenure_membership::Member| (m.node, m.incarnation, m.state, m.tags.clone(), m.addr);
                 std::iter::once(row(&view.me)).chain(view.members.values().map(row)).collect()
             };
             assert_eq!(brief(&view), brief(replayed), "node {index}");

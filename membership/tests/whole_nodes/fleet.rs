@@ -11,10 +11,10 @@ use std::num::NonZeroUsize;
 use std::thread;
 use std::time::Duration;
 
-use membership::engine::InternPool;
-use protocol::effects::{LocalInput, Role};
-use protocol::state::{Operation, Query, TaskSpec, WorkerView};
-use protocol::{Epoch, Nanos, NodeId, TaskId, client};
+use tenure_membership::engine::InternPool;
+use tenure_protocol::effects::{LocalInput, Role};
+use tenure_protocol::{Epoch, Nanos, NodeId, TaskId, client};
+use tenure_state::{Operation, Query, TaskSpec, WorkerView};
 
 use crate::machines::kind;
 use crate::network::{Packet, id_of, index_of};

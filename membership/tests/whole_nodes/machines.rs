@@ -3,15 +3,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
-use protocol::gate::DiskGate;
-use protocol::master::Mastership;
-use protocol::replica::{Compaction, Replica};
-use protocol::state::WorkerOffer;
-use protocol::version::{Build, Version};
-use protocol::worker::Workers;
-use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, UnixTime, client, master, replica, worker};
+use tenure_protocol::durable::Durable;
+use tenure_protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
+use tenure_protocol::gate::DiskGate;
+use tenure_protocol::master::Mastership;
+use tenure_protocol::replica::{Compaction, Replica};
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::worker::Workers;
+use tenure_protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, UnixTime, client, master, replica, worker};
+use tenure_state::WorkerOffer;
 
 use crate::network::join_list;
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 use costs::Costs;
 use fleet::Fleet;
 use network::{VOTERS, id_of};
-use protocol::Epoch;
-use protocol::effects::Part;
+use tenure_protocol::Epoch;
+use tenure_protocol::effects::Part;
 
 #[test]
 fn the_costs_of_a_worker_grow_with_log_n_and_those_of_the_master_with_n() {

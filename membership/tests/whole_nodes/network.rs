@@ -2,8 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use protocol::message::Body;
-use protocol::{NodeId, wire};
+use tenure_protocol::message::Body;
+use tenure_protocol::{NodeId, wire};
 
 /// A packet. It arrives in the next round, unless its receiver has stopped.
 pub enum Packet {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use membership::engine::{self, CheckedTags, Engine, InternPool, Setup};
-use membership::{GossipTiming, LOG_TAG, Member, Tags, VOTER};
-use protocol::effects::{Event, LocalInput, Part, Role};
-use protocol::link_plan::LinkPlan;
-use protocol::state::Outcome;
-use protocol::{Fence, Nanos, NodeId, TaskId, replica, route, worker};
+use tenure_membership::engine::{self, CheckedTags, Engine, InternPool, Setup};
+use tenure_membership::{GossipTiming, LOG_TAG, Member, Tags, VOTER};
+use tenure_protocol::effects::{Event, LocalInput, Part, Role};
+use tenure_protocol::link_plan::LinkPlan;
+use tenure_protocol::{Fence, Nanos, NodeId, TaskId, replica, route, worker};
+use tenure_state::Outcome;
 
 use crate::machines::{INCARNATION, Machines};
 use crate::network::{Packet, Traffic, VOTERS, address_of, index_of, join_list, node_at};
@@ -170,7 +170,7 @@ impl Node {
     }
 
     fn step_gossip(&mut self, now: Nanos, input: engine::Input<'_>) {
-        use membership::ViewEvent::{Failed, Forgotten, Joined, Left, Rejoined, Suspected, TagsChanged};
+        use tenure_membership::ViewEvent::{Failed, Forgotten, Joined, Left, Rejoined, Suspected, TagsChanged};
 
         let mut effects = engine::GossipEffects::default();
         self.gossip.step(now, input, &mut effects);

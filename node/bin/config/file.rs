@@ -13,13 +13,13 @@ use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::{parse, paths};
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
-use cli::shell::words;
-use protocol::sorting::OrderBy as _;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::{parse, paths};
+use tenure_cli::shell::words;
+use tenure_protocol::sorting::OrderBy as _;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

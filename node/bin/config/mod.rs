@@ -19,16 +19,16 @@ mod file;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::Diagnostic;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
-use cli::shell::exit::Exit;
-use cli::shell::output::Output;
-use cli::shell::words;
 use file::ConfigFile;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::output::Output;
+use tenure_cli::shell::words;
 
 use crate::node::StartArgs;
 use crate::sources::{SettingSource, Sources};
@@ -243,7 +243,7 @@ fn printed_value(flag: &Arg, values: &[OsString]) -> Value {
         return (values == ["true"]).into();
     }
     let text = |value: &OsString| {
-        let is_hidden = is_secret(flag) || security::is_secret_text(Path::new(value));
+        let is_hidden = is_secret(flag) || tenure_security::is_secret_text(Path::new(value));
         if is_hidden { "(hidden)".to_owned() } else { value.to_string_lossy().into_owned() }
     };
     let mut texts = values.iter().map(text);
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_secret_in_place_of_a_path_is_not_shown() {
-        let text = security::Secret::generate().to_text();
+        let text = tenure_security::Secret::generate().to_text();
         let settings = settings(&[], &format!("secret = '{}'", *text));
         assert_eq!(row(&settings, "secret"), "secret (hidden) tenure.toml:1");
     }

@@ -17,25 +17,25 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
-use actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
-use actors::store::{Restoration, RestoreError, StoreError};
-use api::client::{Cluster, Download};
-use api::cluster::status::{self, BackupQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::text::counted;
-use cli::access::secret::protect_stdout;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Format, Output, Paint};
-use cli::shell::signals::interrupted;
 use jiff::Timestamp;
-use platform::files::{Draft, PRIVATE};
-use protocol::archive::{BackupCheck, FileName, MissingResults};
-use protocol::replica::RecoveredIdentity;
-use protocol::state::{Contents, actors_in_chunk};
-use protocol::{ClusterId, NodeId};
 use serde::Serialize;
+use tenure_actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
+use tenure_actors::store::{Restoration, RestoreError, StoreError};
+use tenure_api::client::{Cluster, Download};
+use tenure_api::cluster::status::{self, BackupQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::text::counted;
+use tenure_cli::access::secret::protect_stdout;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Format, Output, Paint};
+use tenure_cli::shell::signals::interrupted;
+use tenure_platform::files::{Draft, PRIVATE};
+use tenure_protocol::archive::{BackupCheck, FileName, MissingResults};
+use tenure_protocol::replica::RecoveredIdentity;
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_state::{Contents, actors_in_chunk};
 
 use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::note_next_steps;
@@ -203,7 +203,7 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
-    restoration.finish(&saved, new, name, actors::unix_ms()).map_err(|error| restore_error(&error))?;
+    restoration.finish(&saved, new, name, tenure_actors::unix_ms()).map_err(|error| restore_error(&error))?;
     let folder = args.data.display().to_string();
     let in_doubt = InDoubtWork::of(saved.state());
     let restored = Restored {

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use api::text::counted;
-use cli::shell::output::Output;
-use protocol::state::{InDoubt, State};
 use serde::Serialize;
+use tenure_api::text::counted;
+use tenure_cli::shell::output::Output;
+use tenure_state::{InDoubt, State};
 
 /// The work that may have continued in the lost cluster.
 #[derive(Clone, Serialize)]

@@ -12,22 +12,22 @@
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
-use actors::store::{Recovery, RecoveryError, StoreError};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::text::counted;
-use api::types::short;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Format, Output, Paint};
-use cli::shell::question;
 use jiff::Timestamp;
-use protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
-use protocol::state::{Answer, Query};
-use protocol::{ClusterId, NodeId};
 use serde::{Serialize, Serializer};
 use tenure::cluster::folder::NameFile;
 use tenure::cluster::member_file::{MemberFile, SavedMember};
+use tenure_actors::store::{Recovery, RecoveryError, StoreError};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::text::counted;
+use tenure_api::types::short;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Format, Output, Paint};
+use tenure_cli::shell::question;
+use tenure_protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_state::{Answer, Query};
 
 use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::note_next_steps;
@@ -53,7 +53,7 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
-    let recovery = Recovery::read(&args.data, actors::unix_ms()).map_err(|error| refusal(&error, &args))?;
+    let recovery = Recovery::read(&args.data, tenure_actors::unix_ms()).map_err(|error| refusal(&error, &args))?;
     let name = name(&args)?;
     let missing_results = recovery.count_missing_results().map_err(|error| failure(&error))?;
     let found = DataSummary::new(&recovery, &args, name, missing_results);
@@ -81,7 +81,8 @@ pub(crate) fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> 
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
     let voter_target = recovery.remembered.state.roster().target;
-    let old_files_directory = recovery.finish(new, &found.name, actors::unix_ms()).map_err(|error| failure(&error))?;
+    let old_files_directory =
+        recovery.finish(new, &found.name, tenure_actors::unix_ms()).map_err(|error| failure(&error))?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(found.report(Some(Recovered {
             cluster_id: new.cluster.to_string(),

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use cli::shell::output::Output;
-use cli::shell::value::{cell, quoted};
+use tenure_cli::shell::output::Output;
+use tenure_cli::shell::value::{cell, quoted};
 
 /// Tells the operator how to start the first node of the new cluster, and how to get to `voters` voters.
 pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &Output) {

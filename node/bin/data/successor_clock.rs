@@ -1,14 +1,14 @@
 //! The check of the wall clock, from which a restored or recovered cluster derives its first revisions and fencing
 //! tokens.
 
-use cli::shell::output::Output;
 use jiff::Timestamp;
-use protocol::replica::is_clock_unfit;
-use protocol::state::State;
+use tenure_cli::shell::output::Output;
+use tenure_protocol::replica::is_clock_unfit;
+use tenure_state::State;
 
 /// Warns if the clock is evidently wrong for the successor of this state. `saved_ms` is the date of a backup.
 pub(crate) fn warn_of_clock(state: &State, saved_ms: Option<u64>, output: &Output) {
-    let Some(problem) = clock_problem(state, saved_ms, actors::unix_ms()) else { return };
+    let Some(problem) = clock_problem(state, saved_ms, tenure_actors::unix_ms()) else { return };
     output.note(format!("warning: the clock of this machine shows {:.0}, {problem}", Timestamp::now()));
     output
         .note("  New fencing tokens may be out of order with the tokens of earlier or later restores and recoveries.");

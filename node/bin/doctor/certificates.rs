@@ -1,6 +1,6 @@
 //! The files with the secret and the certificate of a node.
 
-use security::{FileError, Keyring, KeyringFiles, unix_time};
+use tenure_security::{FileError, Keyring, KeyringFiles, unix_time};
 
 use super::finding::{Finding, FindingLevel};
 
@@ -44,7 +44,7 @@ mod tests {
     use std::fs::{Permissions, set_permissions, write};
     use std::os::unix::fs::PermissionsExt as _;
 
-    use security::Secret;
+    use tenure_security::Secret;
 
     use super::*;
 

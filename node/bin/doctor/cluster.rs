@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use api::client::Cluster;
-use api::cluster::{problems, roster, status};
-use api::diagnostic::Diagnostic;
-use api::types::{ClusterProblem, ClusterProblems, Member, Part, Presence, Quota, RosterStatus, Severity, Status};
-use protocol::version::Version;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::{problems, roster, status};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{
+    ClusterProblem, ClusterProblems, Member, Part, Presence, Quota, RosterStatus, Severity, Status,
+};
+use tenure_protocol::version::Version;
 
 use super::finding::{Finding, FindingLevel, list};
 use super::limits;
@@ -210,8 +212,8 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use api::diagnostic::Code;
-    use api::types::{ProblemCode, Unready};
+    use tenure_api::diagnostic::Code;
+    use tenure_api::types::{ProblemCode, Unready};
 
     use super::*;
 

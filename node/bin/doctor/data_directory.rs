@@ -4,8 +4,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use actors::store::{StoreError, StoredLog, inspect};
 use nix::unistd::geteuid;
+use tenure_actors::store::{StoreError, StoredLog, inspect};
 
 use super::finding::{Finding, FindingLevel};
 

@@ -11,9 +11,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cli::shell::output::ms;
 use nix::sys::statvfs::statvfs;
-use protocol::profile::Profile;
+use tenure_cli::shell::output::ms;
+use tenure_protocol::profile::Profile;
 
 use super::finding::{Finding, FindingLevel, size};
 
@@ -50,7 +50,7 @@ impl DiskMeasurements {
         Self {
             writes: data.is_dir().then(|| measure_writes(data)),
             space: space(&directory, data),
-            file_system: platform::system().file_system(&resolved),
+            file_system: tenure_platform::system().file_system(&resolved),
             directory,
         }
     }

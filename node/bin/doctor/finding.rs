@@ -1,8 +1,8 @@
 //! The findings of `tenure doctor`, and their output.
 
-use cli::shell::output::{Format, Output, Paint};
-use protocol::sorting::OrderBy as _;
 use serde::Serialize;
+use tenure_cli::shell::output::{Format, Output, Paint};
+use tenure_protocol::sorting::OrderBy as _;
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

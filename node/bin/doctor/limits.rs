@@ -3,7 +3,7 @@
 //!
 //! Each `judge_` function compares a limit with what a node needs, and returns a `Finding`, one result of the report.
 
-use sdk::os::open_files;
+use tenure_sdk::os::open_files;
 
 use super::finding::{Finding, FindingLevel, size};
 
@@ -13,14 +13,14 @@ pub(super) fn check(quota: u64) -> Vec<Finding> {
     // A node raises its limit of open files when it starts, so the raised limit is the one to judge.
     open_files::raise();
     let files = judge_files(open_files::limit());
-    let memory = platform::system().memory_limit().map(|memory| judge_memory(memory, quota));
-    std::iter::once(files).chain(memory).chain(platform::is_portable().then(not_linux)).collect()
+    let memory = tenure_platform::system().memory_limit().map(|memory| judge_memory(memory, quota));
+    std::iter::once(files).chain(memory).chain(tenure_platform::is_portable().then(not_linux)).collect()
 }
 
 /// Returns a finding for each of the kernel's neighbour (ARP) tables that is too small for a cluster with this many
 /// nodes. Such a table has an entry for each machine of the subnet that this machine talks to.
 pub(super) fn check_neighbours(nodes: u64) -> Vec<Finding> {
-    let limits = platform::system().neighbour_limits();
+    let limits = tenure_platform::system().neighbour_limits();
     limits.into_iter().filter_map(|(setting, limit)| judge_neighbours(setting, limit, nodes)).collect()
 }
 

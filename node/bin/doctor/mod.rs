@@ -29,18 +29,18 @@ mod settings;
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::contexts;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
 use cluster::ClusterResponses;
 use data_directory::DirectoryState;
 use disk::DiskMeasurements;
 use finding::{DoctorReport, Finding, FindingLevel};
 use ports::Ports;
-use protocol::profile::Profile;
-use security::{KeyringFiles, TlsFiles};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::contexts;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_protocol::profile::Profile;
+use tenure_security::{KeyringFiles, TlsFiles};
 use tokio::time::timeout;
 
 use crate::node::StartArgs;
@@ -237,7 +237,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
-    use api::diagnostic::ErrorReason;
+    use tenure_api::diagnostic::ErrorReason;
 
     use super::*;
 

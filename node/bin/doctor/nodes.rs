@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Member, Status};
-use cli::cluster::fleet::SMALL_MAX;
-use cli::cluster::node_facts::{address, contacts};
 use futures_util::future::join_all;
-use protocol::sorting::{CollectTree as _, OrderBy as _};
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Member, Status};
+use tenure_cli::cluster::fleet::SMALL_MAX;
+use tenure_cli::cluster::node_facts::{address, contacts};
+use tenure_protocol::sorting::{CollectTree as _, OrderBy as _};
 
 use super::finding::{Finding, FindingLevel, list};
 
@@ -130,7 +130,7 @@ const ASKED_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {
-    use api::types::{Part, Presence};
+    use tenure_api::types::{Part, Presence};
 
     use super::*;
 

@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::cluster::monitoring;
-use api::diagnostic::ErrorReason;
 use futures_util::future::join_all;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::monitoring;
+use tenure_api::diagnostic::ErrorReason;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 

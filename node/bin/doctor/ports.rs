@@ -5,9 +5,9 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::types::Members;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::types::Members;
 use tokio::net::lookup_host;
 
 use super::finding::{Finding, FindingLevel};

@@ -1,6 +1,6 @@
 //! The settings of a node, checked by the same code as at its start.
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use super::finding::{Finding, FindingLevel};
 

@@ -4,8 +4,8 @@
 //! When the command line cannot be parsed, the unknown word is treated as the user's *guess*, and is looked up in the
 //! tables below. For example, `tenure sbatch` gets the tip to use `tenure submit exec -- COMMAND`.
 
-use api::client::DEFAULT_NODE;
 use clap::Command;
+use tenure_api::client::DEFAULT_NODE;
 
 /// Returns the tips for an unknown subcommand. `before` has the arguments between `tenure` and it.
 pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<String> {

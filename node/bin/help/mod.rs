@@ -15,10 +15,10 @@ pub(crate) mod usage;
 
 use std::ffi::OsString;
 
-use api::diagnostic::{Code, Diagnostic};
 use clap::{Arg, Command};
-use cli::shell::exit::{EXIT_CODES, Exit};
-use cli::shell::output::Output;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::exit::{EXIT_CODES, Exit};
+use tenure_cli::shell::output::Output;
 
 /// Flags of `help`.
 #[derive(Debug, clap::Args)]

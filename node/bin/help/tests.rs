@@ -1,7 +1,7 @@
 //! Tests that the help is complete, and that its examples are valid.
 
 use clap::{Command, CommandFactory as _};
-use cli::shell::words::{arguments, forgiving};
+use tenure_cli::shell::words::{arguments, forgiving};
 
 use super::*;
 use crate::Cli;

@@ -5,13 +5,13 @@
 
 use std::ffi::OsString;
 
-use api::escaping;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
-use cli::shell::output::{Color, Format, Output};
-use cli::shell::words::is_typo;
-use protocol::state::RightKind;
+use tenure_api::escaping;
+use tenure_cli::shell::output::{Color, Format, Output};
+use tenure_cli::shell::words::is_typo;
+use tenure_state::RightKind;
 
 use super::guesses;
 
@@ -22,7 +22,7 @@ pub(crate) fn print(error: &clap::Error) {
     let to_escape = arguments_with_control_characters(error);
     let plain = error.to_string();
     let is_help = !error.use_stderr();
-    let has_secret = || security::without_secrets(&plain) != plain;
+    let has_secret = || tenure_security::without_secrets(&plain) != plain;
     if is_help || (to_escape.is_empty() && !has_secret()) {
         let _ = error.print();
         return;

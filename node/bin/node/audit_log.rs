@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
 use nix::unistd::AccessFlags;
 use parking_lot::Mutex;
-use security::audit;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
+use tenure_security::audit;
 
 use super::log::wait_briefly;
 
@@ -68,8 +68,8 @@ impl AuditLog {
     pub(crate) fn rehearse(path: &Path) -> Result<(), Diagnostic> {
         let allowed = match path.metadata() {
             Ok(file) if file.is_dir() => Err(nix::Error::EISDIR.into()),
-            Ok(_) => platform::system().check_access(path, AccessFlags::W_OK),
-            Err(_) => platform::system().check_access(&path.with_file_name("."), AccessFlags::W_OK),
+            Ok(_) => tenure_platform::system().check_access(path, AccessFlags::W_OK),
+            Err(_) => tenure_platform::system().check_access(&path.with_file_name("."), AccessFlags::W_OK),
         };
         allowed.map_err(|error| unusable(path, &error))
     }

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
 
 use super::StartArgs;
 use crate::sources::{SettingSource, Sources};

@@ -42,7 +42,7 @@ fn try_to_write(directory: &Path) -> io::Result<()> {
     let sizes = fs::read_dir(directory)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
     let size = sizes.max().unwrap_or(ENOUGH_SPACE).min(ENOUGH_SPACE);
     let mut file = tempfile::tempfile_in(directory)?;
-    platform::system().allocate(&file, size)?;
+    tenure_platform::system().allocate(&file, size)?;
     // On a full thinly provisioned volume, the file system reports free space, and only a real write fails.
     io::copy(&mut io::repeat(1).take(size.min(TEST_WRITE_BYTES)), &mut file)?;
     file.sync_all()

@@ -22,7 +22,8 @@ use tokio::signal::unix::{SignalKind, signal};
 /// process must do the work itself.
 pub(crate) fn run() -> Option<ExitCode> {
     let all = SigSet::all();
-    let (next_signal, own_program) = (platform::system().signals(&all).ok()?, platform::system().own_program().ok()?);
+    let (next_signal, own_program) =
+        (tenure_platform::system().signals(&all).ok()?, tenure_platform::system().own_program().ok()?);
     // The second process unblocks the signals for itself (see `main`).
     all.thread_block().ok()?;
     enable_child_signals();

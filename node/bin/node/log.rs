@@ -14,12 +14,12 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
-use cli::shell::line_queue::LineQueue;
-use cli::shell::output::Output;
-use cli::shell::words;
-use security::without_secrets;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
+use tenure_cli::shell::line_queue::LineQueue;
+use tenure_cli::shell::output::Output;
+use tenure_cli::shell::words;
+use tenure_security::without_secrets;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
@@ -100,14 +100,14 @@ fn push(line: Vec<u8>) {
     }
 }
 
-/// Returns the filter in `TENURE_LOG`, for example `info,actors=debug`, or else the default.
+/// Returns the filter in `TENURE_LOG`, for example `info,tenure_actors=debug`, or else the default.
 pub(crate) fn filter(default: &str) -> Result<EnvFilter, Diagnostic> {
     let set = std::env::var("TENURE_LOG").unwrap_or_default();
     let entries = words::list(&set);
     let given = if entries.is_empty() { default } else { &entries };
     let invalid = |why: String| {
         Diagnostic::new(Code::Usage, format!("TENURE_LOG: `{given}` is not a valid filter: {why}"))
-            .hint("use for example `info` or `info,actors=debug`")
+            .hint("use for example `info` or `info,tenure_actors=debug`")
     };
     if let Some(word) = given.split(',').find(|entry| is_unknown_level(entry)) {
         return Err(invalid(format!("`{word}` is none of the levels off, error, warn, info, debug and trace")));
@@ -118,7 +118,7 @@ pub(crate) fn filter(default: &str) -> Result<EnvFilter, Diagnostic> {
     //   themselves, and log the reason when a link goes down.
     // * The events of `membership` are also logged by the module `gossip`, with the names of the members.
     // * object_store logs each retry, whereas our output store logs a fault once.
-    EnvFilter::try_new(format!("ractor=warn,ractor_cluster=error,membership=error,object_store=warn,{given}"))
+    EnvFilter::try_new(format!("ractor=warn,ractor_cluster=error,tenure_membership=error,object_store=warn,{given}"))
         .map_err(|error| invalid(error.to_string()))
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use nix::unistd::Pid;
-use protocol::backoff::Backoff;
+use tenure_protocol::backoff::Backoff;
 
 /// The allocator of all verbs. `.cargo/config.toml` has its settings.
 #[global_allocator]
@@ -39,7 +39,7 @@ pub(crate) fn return_freed() {
 
 /// Returns the resident memory of this process in bytes, or zero if the system does not tell.
 fn resident() -> u64 {
-    platform::system().resident_bytes(Pid::this()).unwrap_or(0)
+    tenure_platform::system().resident_bytes(Pid::this()).unwrap_or(0)
 }
 
 /// The smallest piece of memory that is returned. The default is 2 MiB, and few pieces of that size become wholly free.

@@ -1,5 +1,5 @@
 //! `tenure node`: runs one node until it is told to stop. Its subcommands, called *verbs*, are mostly in
-//! [`roster`](cli::cluster::roster).
+//! [`roster`](tenure_cli::cluster::roster).
 //!
 //! Without a verb, `run` calls `start`, which has the whole life of the process: it checks the flags, turns them into a
 //! node with `builder`, waits for a reason to stop, and shuts the node down. Meanwhile, the `Notifier` reports the
@@ -22,19 +22,19 @@ mod zookeeper;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use cli::Start as _;
-use cli::cluster::roster::{NodeVerb, Whom};
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::signals::{arrival, closed, hangup, has_terminal};
-use cli::tasks::worker;
-use protocol::effects::Role;
-use protocol::replica::Compaction;
-use protocol::{ClusterId, Profile};
 use tenure::cluster::node_access::name_of;
 use tenure::{Node, SNAPSHOT_EVERY_MIN};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_cli::Start as _;
+use tenure_cli::cluster::roster::{NodeVerb, Whom};
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::signals::{arrival, closed, hangup, has_terminal};
+use tenure_cli::tasks::worker;
+use tenure_protocol::effects::Role;
+use tenure_protocol::replica::Compaction;
+use tenure_protocol::{ClusterId, Profile};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::audit_log::AuditLog;
@@ -92,7 +92,7 @@ pub(crate) struct StartArgs {
     pub(crate) advertise: Option<String>,
     /// Address on which this node serves the HTTP API and the web UI. If other machines can reach the address, the node
     /// uses HTTPS and clients need a token
-    #[arg(long, env = "TENURE_HTTP", default_value = api::client::DEFAULT_NODE, value_name = "ADDR")]
+    #[arg(long, env = "TENURE_HTTP", default_value = tenure_api::client::DEFAULT_NODE, value_name = "ADDR")]
     pub(crate) http: String,
     /// HTTP address that other nodes report for this node [default: the value of --http]
     #[arg(long, env = "TENURE_ADVERTISE_HTTP", value_name = "ADDR")]
@@ -268,7 +268,7 @@ impl StartArgs {
     /// Returns a warning if the store should be a directory, and that directory does not exist.
     fn missing_store(&self) -> Option<Diagnostic> {
         let place = self.store.as_ref().filter(|place| !place.to_string_lossy().contains("://"))?;
-        let folder = api::paths::expand_home(place).ok().filter(|folder| !folder.is_dir())?;
+        let folder = tenure_api::paths::expand_home(place).ok().filter(|folder| !folder.is_dir())?;
         let why = format!("there is no directory {} for the store", folder.display());
         Some(
             Diagnostic::new(Code::Config, why).hint("check --store and the mount; a node never creates this directory"),
@@ -421,7 +421,7 @@ async fn report_ready(node: &Node) {
 
 /// Keeps the memory of this process, which contains keys, out of core files, and on Linux out of debuggers.
 fn forbid_core_files() {
-    if let Err(error) = platform::system().forbid_core_files() {
+    if let Err(error) = tenure_platform::system().forbid_core_files() {
         tracing::warn!(%error, "a crash of this process may write its secret into a core file");
     }
 }
@@ -518,7 +518,7 @@ fn builder(args: StartArgs, sources: &Sources) -> tenure::Builder {
         builder = builder.store_config(file);
     }
     if args.demo_actors {
-        builder = builder.actor(lab::actors::CounterActor).actor(lab::actors::Account);
+        builder = builder.actor(tenure_lab::actors::CounterActor).actor(tenure_lab::actors::Account);
     }
 
     // Security.

@@ -104,7 +104,7 @@ impl Notifier {
 /// Returns a socket for reports, and the address with this name. `@` begins a name in the kernel's abstract namespace.
 fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
     let address = match name.as_bytes().strip_prefix(b"@") {
-        Some(name) => platform::system().abstract_address(name)?,
+        Some(name) => tenure_platform::system().abstract_address(name)?,
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
@@ -179,7 +179,7 @@ mod tests {
     #[tokio::test]
     async fn a_start_may_take_longer_than_the_service_manager_allows() {
         let name = format!("tenure-test-notify-{}", std::process::id());
-        let address = platform::system().abstract_address(name.as_bytes()).expect("the name is short");
+        let address = tenure_platform::system().abstract_address(name.as_bytes()).expect("the name is short");
         let receiver = UnixDatagram::bind_addr(&address).expect("the name is free");
         receiver.set_nonblocking(true).expect("the socket is open");
         let receiver = Receiver::from_std(receiver).expect("this is a runtime");

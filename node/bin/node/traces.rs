@@ -5,8 +5,8 @@
 //! implementations, and the one without the feature only warns. Functions take the look-up of variables as an argument,
 //! so that tests can replace it.
 
-use api::diagnostic::Diagnostic;
 use tenure::Builder;
+use tenure_api::diagnostic::Diagnostic;
 
 /// The export of the spans of this process. Without a collector, it does nothing.
 pub(crate) struct SpanExport {
@@ -18,11 +18,11 @@ pub(crate) struct SpanExport {
 impl SpanExport {
     /// Begins the export, if a collector is named. `name` is the name of the node.
     pub(crate) fn start(name: Option<String>) -> Result<Self, Diagnostic> {
-        use api::diagnostic::Code;
         use opentelemetry::KeyValue;
         use opentelemetry_otlp::{WithExportConfig as _, WithHttpConfig as _};
         use opentelemetry_sdk::Resource;
         use opentelemetry_sdk::resource::TelemetryResourceDetector;
+        use tenure_api::diagnostic::Code;
 
         if !is_wanted(variable) {
             return Ok(Self { provider: None });
@@ -93,7 +93,8 @@ fn variable(name: &str) -> Option<String> {
 fn is_wanted(variable: impl Fn(&str) -> Option<String>) -> bool {
     let is_disabled = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let has_collector = || exporter_setting(&variable, "ENDPOINT").is_some();
-    let has_otlp = |exporters: String| api::parse::list(&exporters).any(|name| name.eq_ignore_ascii_case("otlp"));
+    let has_otlp =
+        |exporters: String| tenure_api::parse::list(&exporters).any(|name| name.eq_ignore_ascii_case("otlp"));
     !is_disabled && variable("OTEL_TRACES_EXPORTER").map_or_else(has_collector, has_otlp)
 }
 
@@ -132,7 +133,7 @@ fn client_without_roots() -> reqwest::Result<reqwest::blocking::Client> {
 /// Returns the attributes in a string such as `team=a%20b,zone=1`. The library would leave the escapes in them.
 #[cfg(feature = "otel")]
 fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
-    let plain = |text: &str| String::from_utf8_lossy(&api::endpoint::unescaped_path(text.trim())).into_owned();
+    let plain = |text: &str| String::from_utf8_lossy(&tenure_api::endpoint::unescaped_path(text.trim())).into_owned();
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     pairs.map(move |(name, value)| opentelemetry::KeyValue::new(plain(name), plain(value)))
 }

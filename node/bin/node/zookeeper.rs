@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::parse;
 use tenure::ZooKeeperPort;
+use tenure_api::parse;
 
 /// The settings of the port.
 #[derive(Clone, Debug, clap::Args)]

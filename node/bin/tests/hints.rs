@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory as _};
-use cli::shell::words::has_name;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use tenure_cli::shell::words::has_name;
 
 use crate::Cli;
 

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::store::spare::{self, DiskShortage};
-use membership::Membership;
-use protocol::{Incarnation, NodeId, TaskId};
-use security::{Keyring, unix_time};
+use tenure_actors::store::spare::{self, DiskShortage};
+use tenure_membership::Membership;
+use tenure_protocol::{Incarnation, NodeId, TaskId};
+use tenure_security::{Keyring, unix_time};
 use tokio::sync::watch;
 
 use crate::cluster::symptoms::Symptoms;
@@ -168,7 +168,7 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
             let lacked_scratch_space = std::mem::replace(&mut known.lacks_scratch_space, lacks_scratch_space);
             lacked_scratch_space != lacks_scratch_space || before != found
         });
-        let start_error = sdk::handler::exec::recent_start_error().and_then(|number| number.try_into().ok());
+        let start_error = tenure_sdk::handler::exec::recent_start_error().and_then(|number| number.try_into().ok());
         alarms.send_if_modified(|known| std::mem::replace(&mut known.start_error, start_error) != start_error);
         // The pause ends early when a leaving node has handed its files over to other nodes. It may stop right after
         // that, and its last alarm decides if it can be removed.
@@ -196,7 +196,7 @@ pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, 
 
 /// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`]. Also sets its metrics.
 fn measure_disk(directory: &Path) -> Option<(DiskUse, Option<u8>)> {
-    let disk = platform::conditions::measure_disk(directory).ok()?;
+    let disk = tenure_platform::conditions::measure_disk(directory).ok()?;
     // The fields are from `statvfs`: all, free and available blocks of `f_frsize` bytes, and all and available inodes.
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
     let [total_bytes, free_bytes] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));

@@ -13,8 +13,8 @@
 
 use std::path::{Path, PathBuf};
 
-use actors::store::NoteFile;
-use api::diagnostic::{Code, Diagnostic};
+use tenure_actors::store::NoteFile;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// The path of the file.
 #[derive(Clone, Debug)]

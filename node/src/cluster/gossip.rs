@@ -21,13 +21,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use actors::links::rebind::retry_while_in_use;
-use actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
-use membership::{Config, EventStream, GossipTiming, MemberState, Membership, View, ViewEvent};
-use protocol::effects::Part;
-use protocol::{ClusterId, NodeId, Profile};
-use sdk::error::StartError;
-use security::{KeySet, Keyring, audit};
+use tenure_actors::links::rebind::retry_while_in_use;
+use tenure_actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
+use tenure_membership::{Config, EventStream, GossipTiming, MemberState, Membership, View, ViewEvent};
+use tenure_protocol::effects::Part;
+use tenure_protocol::{ClusterId, NodeId, Profile};
+use tenure_sdk::error::StartError;
+use tenure_security::{KeySet, Keyring, audit};
 use tokio::sync::watch;
 
 use crate::cluster::alarms::{Alarms, INTERVAL};
@@ -206,7 +206,7 @@ impl MemberEventForwarder {
     }
 
     /// Reports to the actors that a member is present, or that it belongs to another cluster.
-    fn report_present(&mut self, member: &membership::Member) {
+    fn report_present(&mut self, member: &tenure_membership::Member) {
         self.reported.insert(member.node);
         if let Some(theirs) = foreign_cluster(member, self.cluster) {
             if self.foreigners.insert(member.node) {
@@ -244,7 +244,7 @@ pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of
 
 /// Returns the members of other clusters with the same name, each with the id of its cluster.
 pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, String> {
-    let theirs = |member: &membership::Member| Some((member.node, foreign_cluster(member, ours)?.to_owned()));
+    let theirs = |member: &tenure_membership::Member| Some((member.node, foreign_cluster(member, ours)?.to_owned()));
     view.members.values().filter_map(theirs).collect()
 }
 
@@ -340,7 +340,7 @@ fn hash(name: &str) -> u64 {
 }
 
 fn log(event: &ViewEvent) {
-    let name = |member: &membership::Member| row(member).name;
+    let name = |member: &tenure_membership::Member| row(member).name;
     record_in_audit_log(event);
     match event {
         ViewEvent::Failed(member) => tracing::warn!(node = %member.node, "{} does not answer any more", name(member)),
@@ -355,7 +355,7 @@ fn log(event: &ViewEvent) {
 
 /// Writes the members that join, leave or fail to the audit log.
 fn record_in_audit_log(event: &ViewEvent) {
-    let id_and_name = |member: &membership::Member| (member.node.to_string(), row(member).name);
+    let id_and_name = |member: &tenure_membership::Member| (member.node.to_string(), row(member).name);
     let event = match event {
         ViewEvent::Joined(member) | ViewEvent::Rejoined(member) | ViewEvent::Restarted { new: member, .. } => {
             let ((node, name), address) = (id_and_name(member), member.link.to_string());

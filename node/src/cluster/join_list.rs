@@ -14,8 +14,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use actors::store::NoteFile;
 use serde::{Deserialize, Serialize};
+use tenure_actors::store::NoteFile;
 
 /// The addresses of the first nodes, and the number of voters among them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ fn read(path: &Path) -> Result<Option<JoinList>, String> {
     };
     let list: JoinList = serde_json::from_slice(&text).map_err(|error| error.to_string())?;
     for address in &list.addresses {
-        api::address::check(address).map_err(|why| format!("`{}`: {why}", address.escape_debug()))?;
+        tenure_api::address::check(address).map_err(|why| format!("`{}`: {why}", address.escape_debug()))?;
     }
     Ok(Some(list))
 }

@@ -30,15 +30,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{CredentialsError, ask_for_credentials};
-use api::address;
-use api::diagnostic::{Code, Diagnostic};
-use membership::Membership;
-use platform::files::{Draft, PRIVATE, directory_of};
-use protocol::backoff::Backoff;
-use protocol::effects::Part;
-use protocol::text::hex;
-use security::{IssuedCredentials, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
+use tenure_actors::links::cluster::{CredentialsError, ask_for_credentials};
+use tenure_api::address;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_membership::Membership;
+use tenure_platform::files::{Draft, PRIVATE, directory_of};
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::effects::Part;
+use tenure_protocol::text::hex;
+use tenure_security::{
+    IssuedCredentials, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc,
+};
 
 use crate::cluster::{member_tags, secrets};
 
@@ -112,7 +114,9 @@ pub(crate) async fn open(
     let Some(token) = token_result? else {
         return if stored_pair.is_none() { Ok(None) } else { Err(incomplete_credentials_error(file.as_deref())) };
     };
-    if let Some(directory) = directory.filter(|directory| stored_pair.is_none() && actors::store::has_log(directory)) {
+    if let Some(directory) =
+        directory.filter(|directory| stored_pair.is_none() && tenure_actors::store::has_log(directory))
+    {
         return Err(directory_of_member_error(directory));
     }
     let pair = match stored_pair {
@@ -158,7 +162,8 @@ pub(crate) fn rehearse(directory: Option<&Path>, token_file: Option<&Path>) -> R
     if token_file != Path::new(STDIN) && !is_pipe {
         read_token(token_file)?;
     }
-    let directory_of_member = directory.filter(|directory| stored.is_none() && actors::store::has_log(directory));
+    let directory_of_member =
+        directory.filter(|directory| stored.is_none() && tenure_actors::store::has_log(directory));
     directory_of_member.map_or(Ok(()), |directory| Err(directory_of_member_error(directory)))
 }
 
@@ -477,7 +482,7 @@ const FILE_MAX: u64 = 64 * 1024;
 mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
-    use security::CertificateName;
+    use tenure_security::CertificateName;
     use tokio::net::TcpListener;
 
     use super::*;

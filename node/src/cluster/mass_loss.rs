@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 
 use crate::cluster::node_access::Presence;
 

@@ -23,12 +23,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::KnownMaster;
-use actors::store::NoteFile;
 use futures_util::FutureExt as _;
-use membership::Membership;
-use protocol::effects::Part;
-use protocol::{ClusterId, NodeId};
+use tenure_actors::KnownMaster;
+use tenure_actors::store::NoteFile;
+use tenure_membership::Membership;
+use tenure_protocol::effects::Part;
+use tenure_protocol::{ClusterId, NodeId};
 use tokio::sync::watch;
 
 use crate::cluster::member_tags;
@@ -133,7 +133,7 @@ struct GossipedMember {
 }
 
 impl GossipedMember {
-    fn new(member: &membership::Member, cluster: ClusterId) -> Self {
+    fn new(member: &tenure_membership::Member, cluster: ClusterId) -> Self {
         Self {
             line: SavedMember { node: member.node, gossip: member.addr, link: member.link },
             part: member.tags.contains_key(member_tags::CLUSTER).then(|| member_tags::part(member)),

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
-use membership::{MemberState, Membership, View, ViewEvent};
 use parking_lot::Mutex;
-use protocol::NodeId;
+use tenure_membership::{MemberState, Membership, View, ViewEvent};
+use tenure_protocol::NodeId;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -187,7 +187,7 @@ impl StreamState {
 /// the change yet.
 fn is_visible(event: &ViewEvent, view: &View) -> bool {
     let ViewEvent::TagsChanged(changed) = event else { return true };
-    let shown = |member: &membership::Member| {
+    let shown = |member: &tenure_membership::Member| {
         let Member { name, http, part, .. } = member_tags::row(member);
         (name, http, part)
     };
@@ -229,8 +229,8 @@ const EVENT_BACKLOG_MAX: usize = 256;
 mod tests {
     use std::net::SocketAddr;
 
-    use membership::Config;
-    use protocol::Incarnation;
+    use tenure_membership::Config;
+    use tenure_protocol::Incarnation;
 
     use super::*;
 
@@ -239,8 +239,8 @@ mod tests {
         Membership::start(Config::loopback(NodeId(1), Incarnation(1), "test", link)).unwrap().0
     }
 
-    fn other(membership: &Membership, state: MemberState) -> membership::Member {
-        membership::Member { node: NodeId(2), state, ..membership.members().me.clone() }
+    fn other(membership: &Membership, state: MemberState) -> tenure_membership::Member {
+        tenure_membership::Member { node: NodeId(2), state, ..membership.members().me.clone() }
     }
 
     #[tokio::test]

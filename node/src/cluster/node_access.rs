@@ -9,17 +9,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::Inspection;
-use actors::links::cluster::FileExchange;
-use api::diagnostic::Diagnostic;
-use api::types::{Secret, short};
 use futures_util::future::BoxFuture;
-use protocol::effects::Part;
-use protocol::replica::{Stats, Status};
-use protocol::{Incarnation, NodeId};
-use sdk::client::Client;
-use sdk::handler::task_logs::TaskLogs;
-use security::JoinToken;
+use tenure_actors::Inspection;
+use tenure_actors::links::cluster::FileExchange;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Secret, short};
+use tenure_protocol::effects::Part;
+use tenure_protocol::replica::{Stats, Status};
+use tenure_protocol::{Incarnation, NodeId};
+use tenure_sdk::client::Client;
+use tenure_sdk::handler::task_logs::TaskLogs;
+use tenure_security::JoinToken;
 
 use crate::cluster::alarms::Alarms;
 use crate::cluster::reach::Reachability;
@@ -75,8 +75,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
         Vec::new()
     }
     /// Returns the cluster of this node, without asking its actors.
-    fn cluster(&self) -> protocol::ClusterId {
-        protocol::ClusterId::NONE
+    fn cluster(&self) -> tenure_protocol::ClusterId {
+        tenure_protocol::ClusterId::NONE
     }
     /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
     fn suspects_clock_skew(&self) -> bool {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 
 use crate::cluster::node_access::{Member, Presence};
 
@@ -67,8 +67,8 @@ pub(crate) const MAY_BE_CUT_OFF: &str = "this node may be the one that is cut of
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use protocol::Incarnation;
-    use protocol::effects::Part;
+    use tenure_protocol::Incarnation;
+    use tenure_protocol::effects::Part;
 
     use super::*;
 

@@ -29,12 +29,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::effects::{Part, Role};
-use protocol::replica::Status;
-use protocol::state::{Answer, Query, RosterView};
-use protocol::{ClusterId, NodeId};
-use sdk::client::ClientInternals as _;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::effects::{Part, Role};
+use tenure_protocol::replica::Status;
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{Answer, Query, RosterView};
 
 use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity, Presence, name_of};
 use crate::cluster::waiting;

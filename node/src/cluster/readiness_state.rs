@@ -6,12 +6,12 @@
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use actors::store::StoreHandle;
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use sdk::actors::host::Joining;
+use tenure_actors::store::StoreHandle;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::actors::host::Joining;
 
 use crate::cluster::symptoms::SLOW_DISK_HINT;
 
@@ -98,9 +98,9 @@ const DISK_CHECK_VALIDITY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use actors::store::{LogStore, StoreChange, StoreError, StoreThread};
-    use protocol::LogId;
-    use protocol::durable::Durable;
+    use tenure_actors::store::{LogStore, StoreChange, StoreError, StoreThread};
+    use tenure_protocol::LogId;
+    use tenure_protocol::durable::Durable;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use api::types::Secret;
-use membership::{MemberState, View};
-use protocol::ClusterId;
-use security::{KeySet, Keyring};
+use tenure_api::types::Secret;
+use tenure_membership::{MemberState, View};
+use tenure_protocol::ClusterId;
+use tenure_security::{KeySet, Keyring};
 use tokio::sync::watch;
 
 use crate::cluster::member_tags;
@@ -17,10 +17,10 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
         .members
         .values()
         .filter(|member| member.state != MemberState::Left && member_tags::foreign_cluster(member, cluster).is_none());
-    let others: Vec<&membership::Member> = others.collect();
+    let others: Vec<&tenure_membership::Member> = others.collect();
     let ids = keyring.keys().ids().into_iter().enumerate();
     let describe = |(position, id): (usize, String)| {
-        let has_secret = |member: &membership::Member| {
+        let has_secret = |member: &tenure_membership::Member| {
             member.tags.get(TAG).is_some_and(|tag| tag.split(',').any(|listed| listed == id))
         };
         let unknown_to: Vec<String> =

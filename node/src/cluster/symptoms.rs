@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use actors::links::{FailingLink, LinkFault, PacketLoss};
-use api::parse::duration_text;
-use protocol::NodeId;
-use protocol::state::MAX_VOTERS;
+use tenure_actors::links::{FailingLink, LinkFault, PacketLoss};
+use tenure_api::parse::duration_text;
+use tenure_protocol::NodeId;
+use tenure_state::MAX_VOTERS;
 
 /// The symptoms of one node. A healthy node has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

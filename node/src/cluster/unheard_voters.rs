@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use actors::{KnownMaster, StatusReader, Traces};
-use membership::Membership;
-use protocol::effects::Role;
-use protocol::{Incarnation, NodeId};
+use tenure_actors::{KnownMaster, StatusReader, Traces};
+use tenure_membership::Membership;
+use tenure_protocol::effects::Role;
+use tenure_protocol::{Incarnation, NodeId};
 use tokio::sync::watch;
 
 use crate::cluster::alarms::Alarms;

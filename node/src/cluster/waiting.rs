@@ -13,12 +13,12 @@ use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::effects::Part;
-use protocol::founding::BootstrapWait;
-use protocol::replica::Status;
-use protocol::{ClusterId, NodeId};
-use security::{unix_time, utc};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::effects::Part;
+use tenure_protocol::founding::BootstrapWait;
+use tenure_protocol::replica::Status;
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_security::{unix_time, utc};
 
 use crate::cluster::gossip::IF_RECOVERED;
 use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::files::FileId;
+use tenure_protocol::files::FileId;
 use tokio::sync::watch;
 
 /// The files that are claimed.

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use actors::KnownMaster;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::effects::Part;
-use protocol::files::{
+use tenure_actors::KnownMaster;
+use tenure_protocol::effects::Part;
+use tenure_protocol::files::{
     CallId, Effect, Environment, FileId, FileReplica, Input, OutputDir, PeerProcess, Response, StoreStatus,
 };
-use protocol::{Nanos, NodeId};
+use tenure_protocol::{Nanos, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};

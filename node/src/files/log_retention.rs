@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::files::Response;
-use protocol::task_history::HistorySearch;
+use tenure_protocol::TaskId;
+use tenure_protocol::files::Response;
+use tenure_protocol::task_history::HistorySearch;
 
 use super::Files;
 

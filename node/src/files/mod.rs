@@ -1,6 +1,6 @@
 //! The files of tasks on a running node: stored outputs, uploads, the logs of failed attempts, and the history.
 //!
-//! The state machine [`FileReplica`](protocol::files::FileReplica) decides which files are copied, handed over, evicted
+//! The state machine [`FileReplica`](tenure_protocol::files::FileReplica) decides which files are copied, handed over, evicted
 //! and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and [`requests`]
 //! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
 //!
@@ -39,17 +39,17 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, StoredAnswer, StoredQuestion};
-use actors::{ArchiveHandle, KnownMaster};
 use futures_util::future::join_all;
-use platform::conditions;
-pub(crate) use protocol::files::LostOutputs;
-use protocol::files::{FileId, FileRef, Input};
-use protocol::task_history::{HistoryPage, HistorySearch};
-use protocol::{ClusterId, NodeId};
-use sdk::handler::outputs::OutputStore;
-use sdk::handler::task_logs::TaskLogs;
-use sdk::os::service_thread::ServiceThread;
+use tenure_actors::links::cluster::{FileAnswer, StoredAnswer, StoredQuestion};
+use tenure_actors::{ArchiveHandle, KnownMaster};
+use tenure_platform::conditions;
+pub(crate) use tenure_protocol::files::LostOutputs;
+use tenure_protocol::files::{FileId, FileRef, Input};
+use tenure_protocol::task_history::{HistoryPage, HistorySearch};
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_sdk::handler::outputs::OutputStore;
+use tenure_sdk::handler::task_logs::TaskLogs;
+use tenure_sdk::os::service_thread::ServiceThread;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{JoinError, spawn_blocking};

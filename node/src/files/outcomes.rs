@@ -3,9 +3,9 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::Attempt;
-use protocol::files::{FileRef, Input};
-use sdk::handler::outputs::OutputFiles;
+use tenure_protocol::Attempt;
+use tenure_protocol::files::{FileRef, Input};
+use tenure_sdk::handler::outputs::OutputFiles;
 
 use super::Files;
 

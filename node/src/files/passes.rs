@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, FileQuestion};
-use protocol::NodeId;
-use protocol::files::{Backlog, Input, MaintenancePass};
+use tenure_actors::links::cluster::{FileAnswer, FileQuestion};
+use tenure_protocol::NodeId;
+use tenure_protocol::files::{Backlog, Input, MaintenancePass};
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONCURRENT_NODES, Files, join_limited};

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileAnswer, FileExchange, FileQuestion};
-use api::types::short;
 use parking_lot::Mutex;
-use protocol::files::{VoterDetails, VoterFacts};
-use protocol::state::{Query, RosterView, WorkerView};
-use protocol::{Incarnation, NodeId};
-use sdk::client::{Client, ClientInternals as _};
+use tenure_actors::links::cluster::{FileAnswer, FileExchange, FileQuestion};
+use tenure_api::types::short;
+use tenure_protocol::files::{VoterDetails, VoterFacts};
+use tenure_protocol::{Incarnation, NodeId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_state::{Query, RosterView, WorkerView};
 
 /// A node's view of the other nodes, and its connections to them. Cheap to clone.
 #[derive(Clone)]

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use protocol::effects::Part;
-use protocol::files::{Environment as _, Input, MaintenancePass};
-use sdk::client::polling;
+use tenure_protocol::effects::Part;
+use tenure_protocol::files::{Environment as _, Input, MaintenancePass};
+use tenure_sdk::client::polling;
 use tokio::time::timeout;
 
 use super::Files;

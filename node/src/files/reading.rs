@@ -24,13 +24,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, FileQuestion, StoredAnswer, StoredQuestion};
-use api::types::short;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use protocol::files::{BATCH, FileId, FileKind, FileLocation, FileRef, Input, Intent, LARGE_FILE};
-use protocol::{Attempt, NodeId};
+use tenure_actors::links::cluster::{FileAnswer, FileQuestion, StoredAnswer, StoredQuestion};
+use tenure_api::types::short;
+use tenure_protocol::files::{BATCH, FileId, FileKind, FileLocation, FileRef, Input, Intent, LARGE_FILE};
+use tenure_protocol::{Attempt, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::peers::FilePeer;

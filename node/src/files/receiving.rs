@@ -9,7 +9,7 @@
 //! from a node that hands over its files, which then get more disk space. A caller with `is_member` knows the cluster's
 //! secret, and is trusted. Any other caller is a worker that has joined with a token.
 //!
-//! The state machine is the one in `protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
+//! The state machine is the one in `tenure_protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
 //! an input, and `self.call` sends an input and waits for the response.
 //!
 //! # Invariants
@@ -21,11 +21,11 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, FileQuestion};
-use actors::task_history::HistoryRequest;
 use bytes::Bytes;
-use protocol::Attempt;
-use protocol::files::{BATCH, FileCaller, FileLocation, FileRef, Input, Intent, Response};
+use tenure_actors::links::cluster::{FileAnswer, FileQuestion};
+use tenure_actors::task_history::HistoryRequest;
+use tenure_protocol::Attempt;
+use tenure_protocol::files::{BATCH, FileCaller, FileLocation, FileRef, Input, Intent, Response};
 use tokio::time::timeout;
 
 use super::{Files, records};

@@ -10,18 +10,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::files::{BATCH, FileId, FileKind, FileRecords, FileRef, TaskResults};
-use protocol::state::{
+use tenure_protocol::files::{BATCH, FileId, FileKind, FileRecords, FileRef, TaskResults};
+use tenure_protocol::task_history::{HistorySearch, PastTask};
+use tenure_protocol::{Attempt, NodeId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::outputs::OutputFiles;
+use tenure_sdk::tasks::{details, search};
+use tenure_state::{
     HistoryEvent, Query, TaskDetails, TaskFilter, TaskPart, TaskRange, TaskStage, TaskState, TaskView, Upload,
     UploadKey,
 };
-use protocol::task_history::{HistorySearch, PastTask};
-use protocol::{Attempt, NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::exec;
-use sdk::handler::outputs::OutputFiles;
-use sdk::tasks::{details, search};
 
 /// The facts in the record of a task that concern its files.
 struct FileFacts {

@@ -1,6 +1,6 @@
 //! The requests of the state machine, carried out on the disk, in the store, at other nodes and in the cluster.
 //!
-//! The machine (`protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there, and
+//! The machine (`tenure_protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there, and
 //! `driver` calls `perform` and gives the response back to the machine.
 //!
 //! For example, to copy an output to a voter, the machine emits `Have`, which asks the voter if it has the file, and
@@ -18,13 +18,13 @@
 
 use std::time::Duration;
 
-use protocol::client::Consistency;
-use protocol::erasure::{Erasures, TaskSet};
-use protocol::files::{DiskFile, FileId, FileKind, FileRef, OutputDir, Request, Response};
-use protocol::state::Query;
-use protocol::{Attempt, ClusterTime, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::handler::outputs::{LocalFile, OutputStore};
+use tenure_protocol::client::Consistency;
+use tenure_protocol::erasure::{Erasures, TaskSet};
+use tenure_protocol::files::{DiskFile, FileId, FileKind, FileRef, OutputDir, Request, Response};
+use tenure_protocol::{Attempt, ClusterTime, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::handler::outputs::{LocalFile, OutputStore};
+use tenure_state::Query;
 use tokio::time::{Instant, timeout_at};
 
 use super::store::Store;
@@ -182,7 +182,7 @@ impl Files {
     /// Reads the cluster's list of erased tasks.
     async fn erasures(&self, after: u64, consistency: Consistency) -> Result<Erasures, String> {
         let answer = self.client(consistency).read(Query::Erasures { after }).await.map_err(|it| it.to_string())?;
-        Erasures::try_from(answer).map_err(|error| sdk::error::Error::from(error).to_string())
+        Erasures::try_from(answer).map_err(|error| tenure_sdk::error::Error::from(error).to_string())
     }
 
     /// Looks for files in the output store. A lookup that has not succeeded within [`STORE_TIMEOUT`] proves nothing.

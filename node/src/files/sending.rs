@@ -14,11 +14,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileAnswer, FileQuestion, PUT_MAX};
 use futures_util::StreamExt as _;
 use futures_util::stream::iter;
-use protocol::files::{FileCaller, FileLocation, FileRef, Input, Intent};
-use protocol::{Incarnation, NodeId};
+use tenure_actors::links::cluster::{FileAnswer, FileQuestion, PUT_MAX};
+use tenure_protocol::files::{FileCaller, FileLocation, FileRef, Input, Intent};
+use tenure_protocol::{Incarnation, NodeId};
 use tokio::time::{sleep, timeout};
 
 use super::store::Store;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::files::Input;
-use sdk::handler::outputs::OutputStore;
+use tenure_protocol::files::Input;
+use tenure_sdk::handler::outputs::OutputStore;
 use tokio::time::timeout;
 
 use super::{Files, delegate};

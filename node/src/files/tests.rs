@@ -2,15 +2,17 @@
 
 use std::fs;
 
-use actors::Fatal;
-use actors::links::cluster::FileQuestion;
 use bytes::Bytes;
-use protocol::Incarnation;
-use protocol::effects::Part;
-use protocol::files::{FileCaller, FileLocation, Intent, LARGE_FILE, MaintenancePass, OutputDir, Request, Response};
-use sdk::handler::task_logs::LogLimits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use tenure_actors::Fatal;
+use tenure_actors::links::cluster::FileQuestion;
+use tenure_protocol::Incarnation;
+use tenure_protocol::effects::Part;
+use tenure_protocol::files::{
+    FileCaller, FileLocation, Intent, LARGE_FILE, MaintenancePass, OutputDir, Request, Response,
+};
+use tenure_sdk::handler::task_logs::LogLimits;
 
 use super::peers::{Directory, FilePeer};
 use super::*;
@@ -179,6 +181,6 @@ async fn a_replaced_node_is_not_confused_with_its_successor() {
         has_left: false,
     });
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Listed(nodes.to_vec())), None);
-    let former = format!("former n1 ({})", api::types::short(NodeId(2)));
+    let former = format!("former n1 ({})", tenure_api::types::short(NodeId(2)));
     assert_eq!([1, 2, 3].map(|id| peers.distinct_name_of(NodeId(id))), ["n1", former.as_str(), "n3"]);
 }

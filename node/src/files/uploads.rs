@@ -21,15 +21,15 @@ use std::io::{self, ErrorKind};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::StoredAnswer;
-use api::diagnostic::Diagnostic;
-use api::types::UploadProgress;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::NodeId;
-use protocol::files::{FileId, FileRef, Input, Intent};
-use protocol::state::{UploadHash, UploadKey};
-use sdk::handler::task_error::TaskError;
+use tenure_actors::links::cluster::StoredAnswer;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::UploadProgress;
+use tenure_protocol::NodeId;
+use tenure_protocol::files::{FileId, FileRef, Input, Intent};
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_state::{UploadHash, UploadKey};
 use tokio::time::{sleep, timeout};
 
 use super::{Files, STOPPED, delegate, records};
@@ -51,7 +51,7 @@ impl Files {
     ///
     /// # Errors
     ///
-    /// The same as for [`OutputStore::receive`](sdk::handler::outputs::OutputStore::receive).
+    /// The same as for [`OutputStore::receive`](tenure_sdk::handler::outputs::OutputStore::receive).
     pub(crate) async fn take_upload(
         &self,
         file: FileRef,

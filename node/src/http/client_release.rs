@@ -4,8 +4,8 @@
 //! request passes, because the HTTP API is open to all programs. That includes the releases up to 0.11.0, which do not
 //! name themselves.
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::http::{HeaderMap, header};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// Returns an error if the client that has sent these headers is too old.
 pub(super) fn check(headers: &HeaderMap) -> Result<(), Diagnostic> {

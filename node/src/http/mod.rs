@@ -46,9 +46,9 @@ use std::sync::atomic::AtomicU64;
 
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
-use sdk::error::StartError;
-use sdk::os::service_thread::vital;
-use security::Keyring;
+use tenure_sdk::error::StartError;
+use tenure_sdk::os::service_thread::vital;
+use tenure_security::Keyring;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ impl HttpState {
             history: history::MetricsHistory::default(),
             revision_times: Arc::default(),
             requests: Arc::default(),
-            started_s: security::unix_time(),
+            started_s: tenure_security::unix_time(),
             last_backup_s: AtomicU64::new(0),
         };
         Self { shared: Arc::new(shared), is_private }
@@ -175,7 +175,7 @@ impl HttpServer {
         // Serve the TCP listener.
         let Protection { https, admission } = protection;
         let (app, budget) = (router(state.clone(), admission.clone()), state.budget.clone());
-        let users = (admission.exempt == Exempt::OwnUsers).then(platform::local_users::LocalUsers::open);
+        let users = (admission.exempt == Exempt::OwnUsers).then(tenure_platform::local_users::LocalUsers::open);
         let tcp = listening::serve(settings.listener, https, users, app, limits, budget.clone(), stopping.clone());
 
         // Three background loops run beside the listeners. They keep the fields of the same names up to date.

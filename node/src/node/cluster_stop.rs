@@ -11,9 +11,9 @@
 
 use std::time::Duration;
 
-use membership::{MemberState, View};
-use protocol::effects::Part;
-use protocol::{ClusterId, Nanos, NodeId};
+use tenure_membership::{MemberState, View};
+use tenure_protocol::effects::Part;
+use tenure_protocol::{ClusterId, Nanos, NodeId};
 
 use crate::cluster::member_tags::{foreign_cluster, part};
 use crate::cluster::node_access::Presence;

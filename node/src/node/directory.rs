@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use actors::{KnownMaster, Traces, links};
-use api::types::short;
-use membership::Membership;
-use protocol::NodeId;
+use tenure_actors::{KnownMaster, Traces, links};
+use tenure_api::types::short;
+use tenure_membership::Membership;
+use tenure_protocol::NodeId;
 use tokio::sync::watch;
 
 use crate::cluster::member_tags;
@@ -26,7 +26,7 @@ pub(super) struct MemberDirectory {
 }
 
 impl MemberDirectory {
-    fn by_gossip(&self, member: &membership::Member) -> Option<FilePeer> {
+    fn by_gossip(&self, member: &tenure_membership::Member) -> Option<FilePeer> {
         let is_ours = member_tags::foreign_cluster(member, self.mastership.borrow().cluster).is_none();
         let Member { node, incarnation, name, link, presence, .. } = member_tags::row(member);
         let (is_up, has_left) = (member.state.is_active(), presence == Presence::Left);

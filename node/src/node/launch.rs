@@ -23,33 +23,33 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use actors::store::spare;
-use actors::{
-    Clock, Fatal, HistorySettings, KnownMaster, MemberUpdate, NodeRuntime, NoteFiles, Settings, Storage, Transport,
-};
-use api::address;
-use api::types::short;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use membership::Membership;
-use protocol::archive::WantedSettings;
-use protocol::effects::Part;
-use protocol::replica::Compaction;
-use protocol::state::WorkerOffer;
-use protocol::version::Build;
-use protocol::{ClusterId, NodeId, Profile};
-use sdk::actors::host::{ActorHosts, Hosted};
-use sdk::client::Client;
-use sdk::error::StartError;
-use sdk::handler::outputs::OutputStore;
-use sdk::handler::task::RawHandler;
-use sdk::handler::task_logs;
-use sdk::handler::task_logs::TaskLogs;
-use sdk::os::service_thread::ServiceThread;
-use sdk::os::{ports, process_watch};
-use sdk::start;
-use sdk::tasks::attached::SessionWatcher;
-use security::Keyring;
+use tenure_actors::store::spare;
+use tenure_actors::{
+    Clock, Fatal, HistorySettings, KnownMaster, MemberUpdate, NodeRuntime, NoteFiles, Settings, Storage, Transport,
+};
+use tenure_api::address;
+use tenure_api::types::short;
+use tenure_membership::Membership;
+use tenure_protocol::archive::WantedSettings;
+use tenure_protocol::effects::Part;
+use tenure_protocol::replica::Compaction;
+use tenure_protocol::version::Build;
+use tenure_protocol::{ClusterId, NodeId, Profile};
+use tenure_sdk::actors::host::{ActorHosts, Hosted};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::StartError;
+use tenure_sdk::handler::outputs::OutputStore;
+use tenure_sdk::handler::task::RawHandler;
+use tenure_sdk::handler::task_logs;
+use tenure_sdk::handler::task_logs::TaskLogs;
+use tenure_sdk::os::service_thread::ServiceThread;
+use tenure_sdk::os::{ports, process_watch};
+use tenure_sdk::start;
+use tenure_sdk::tasks::attached::SessionWatcher;
+use tenure_security::Keyring;
+use tenure_state::WorkerOffer;
 use tokio::sync::watch;
 
 use super::directory::MemberDirectory;
@@ -143,7 +143,7 @@ impl Node {
         // Step 2: the credentials and the join list, from the data directory.
         if let Some(directory) = directory {
             // Finish a recovery of this directory, if one was interrupted.
-            actors::store::complete_recovery(directory).map_err(|error| start::node_runtime(error.into()))?;
+            tenure_actors::store::complete_recovery(directory).map_err(|error| start::node_runtime(error.into()))?;
         }
         // Refuse a directory that belongs to a cluster with another name.
         let name_file = directory.map(NameFile::new);
@@ -204,7 +204,7 @@ impl Node {
             replace_after: plan.replace_after,
             history: HistorySettings { interpret: history::interpret, ..plan.history },
             archive: plan.archive,
-            cron: api::cron::next,
+            cron: tenure_api::cron::next,
             compaction: plan.compaction,
             build: plan.build,
             clock: Clock::default(),
@@ -406,13 +406,13 @@ impl Node {
 
 /// Logs the environment variables that let a test inject faults into this node.
 fn log_test_switches() {
-    if platform::partition::is_possible() {
-        tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
+    if tenure_platform::partition::is_possible() {
+        tracing::info!("a test can partition this node, because {} is set", tenure_platform::partition::VARIABLE);
     }
-    if platform::conditions::are_possible() {
+    if tenure_platform::conditions::are_possible() {
         tracing::info!(
             "a test can inject faults of this node's disk, because {} is set",
-            platform::conditions::VARIABLE
+            tenure_platform::conditions::VARIABLE
         );
     }
 }
@@ -421,7 +421,7 @@ fn log_test_switches() {
 fn watch_client_processes(node: NodeId, client: &Client, service_thread: &ServiceThread) {
     match process_watch::WatchServer::open(node) {
         Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
-        Err(_) if platform::is_portable() => {
+        Err(_) if tenure_platform::is_portable() => {
             tracing::info!("only Linux can watch client processes: the session of a killed one ends when it expires")
         }
         Err(error) => {

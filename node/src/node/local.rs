@@ -6,23 +6,23 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use actors::{ClientHandle, KeptSession, NodeRuntime, StatusReader};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use platform::switches::Switches;
-use protocol::client::CallWork;
-use protocol::effects::Part;
-use protocol::state::UploadHash;
-use protocol::state::{Answer, OpenSession, Query};
-use protocol::task_history::HistorySearch;
-use protocol::version::Version;
-use protocol::{NodeId, SessionId};
-use sdk::client;
-use sdk::client::Backend;
-use sdk::error::Error;
-use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
-use sdk::handler::task_error::TaskError;
-use sdk::os::process_watch::{Look, WatchClient};
+use tenure_actors::{ClientHandle, KeptSession, NodeRuntime, StatusReader};
+use tenure_platform::switches::Switches;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::effects::Part;
+use tenure_protocol::task_history::HistorySearch;
+use tenure_protocol::version::Version;
+use tenure_protocol::{NodeId, SessionId};
+use tenure_sdk::client;
+use tenure_sdk::client::Backend;
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::outputs::{StoredAnswer, StoredQuestion};
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_sdk::os::process_watch::{Look, WatchClient};
+use tenure_state::UploadHash;
+use tenure_state::{Answer, OpenSession, Query};
 
 use super::node_internals::TIMEOUT;
 use super::test_faults;
@@ -32,9 +32,9 @@ use crate::files::{self, Files};
 pub(crate) struct LocalBackend {
     client: ClientHandle,
     /// Carries the messages for sharded actors.
-    router: Option<actors::router::Router>,
+    router: Option<tenure_actors::router::Router>,
     /// This node and its incarnation.
-    host: protocol::state::Host,
+    host: tenure_state::Host,
     /// Reads the status of this node, which has the cluster version.
     status_reader: StatusReader,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
@@ -48,7 +48,7 @@ pub(crate) struct LocalBackend {
 
 impl LocalBackend {
     pub(crate) fn new(node_runtime: &NodeRuntime) -> Self {
-        let host = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
+        let host = tenure_state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
         Self {
             client: node_runtime.client(),
             router: node_runtime.router(),
@@ -125,7 +125,7 @@ impl Backend for LocalBackend {
         self.client.end(session);
     }
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         Some(self.host)
     }
 
@@ -138,7 +138,7 @@ impl Backend for LocalBackend {
         files::open_upload(self.files.clone(), hash).boxed()
     }
 
-    fn router(&self) -> Option<actors::router::Router> {
+    fn router(&self) -> Option<tenure_actors::router::Router> {
         self.router.clone()
     }
 

@@ -43,17 +43,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actors::{Fatal, NodeRuntime};
-use api::diagnostic::{Code, Diagnostic};
-use api::secret_files;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::replica::Status;
-use protocol::{ClusterId, Incarnation, NodeId};
-use sdk::actors::host::ActorHosts;
-use sdk::client::{Client, polling};
-use sdk::os::service_thread::ServiceThread;
-use security::audit;
+use tenure_actors::{Fatal, NodeRuntime};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::secret_files;
+use tenure_protocol::replica::Status;
+use tenure_protocol::{ClusterId, Incarnation, NodeId};
+use tenure_sdk::actors::host::ActorHosts;
+use tenure_sdk::client::{Client, polling};
+use tenure_sdk::os::service_thread::ServiceThread;
+use tenure_security::audit;
 
 pub(crate) use self::launch::LaunchPlan;
 pub(crate) use self::local::LocalBackend;
@@ -352,8 +352,8 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         #[cfg(feature = "ractor-0-16")]
         {
             let give_up = || tokio::time::timeout(time_left() / 2, is_cluster_stopping());
-            sdk::actors::sharded::serve_leaving_nodes(client, &hosts, node_runtime, give_up()).await;
-            sdk::actors::sharded::finish_work(client, &hosts, give_up()).await;
+            tenure_sdk::actors::sharded::serve_leaving_nodes(client, &hosts, node_runtime, give_up()).await;
+            tenure_sdk::actors::sharded::finish_work(client, &hosts, give_up()).await;
         }
 
         // Stop the actors, so that other nodes can host them. They get the rest of `drain`, but at least
@@ -362,7 +362,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         // After half of that time, `hurry` lets calls to sharded actors fail instead of waiting for a host. Otherwise a
         // `post_stop` that makes such a call could be killed before it has saved its state.
         #[cfg(feature = "ractor-0-16")]
-        let hurry = sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());
+        let hurry = tenure_sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());
         #[cfg(not(feature = "ractor-0-16"))]
         let hurry = std::future::pending::<!>();
         tokio::select! {
@@ -385,11 +385,11 @@ pub(crate) async fn stop_runtime(
 ) {
     let last_messages = async {
         #[cfg(feature = "ractor-0-16")]
-        sdk::actors::sharded::flush_all(client).await;
+        tenure_sdk::actors::sharded::flush_all(client).await;
     };
     let last_work = async {
         #[cfg(feature = "ractor-0-16")]
-        sdk::actors::sharded::warn_of_rest(client);
+        tenure_sdk::actors::sharded::warn_of_rest(client);
         last_work.await;
     };
     node_runtime.shutdown_after(drain, quorum_gone, last_messages, last_work, last_calls).await;

@@ -8,20 +8,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actors::links::LinkFault;
-use actors::links::cluster::FileExchange;
-use actors::{Inspection, KnownMaster, StatusReader, Traces};
-use api::diagnostic::{Code, Diagnostic};
-use api::types::Secret;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use membership::Membership;
-use protocol::effects::Part;
-use protocol::replica::{Stats, Status};
-use protocol::{Nanos, NodeId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::handler::task_logs::TaskLogs;
-use security::{JoinToken, Keyring};
+use tenure_actors::links::LinkFault;
+use tenure_actors::links::cluster::FileExchange;
+use tenure_actors::{Inspection, KnownMaster, StatusReader, Traces};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::Secret;
+use tenure_membership::Membership;
+use tenure_protocol::effects::Part;
+use tenure_protocol::replica::{Stats, Status};
+use tenure_protocol::{Nanos, NodeId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::handler::task_logs::TaskLogs;
+use tenure_security::{JoinToken, Keyring};
 use tokio::sync::watch;
 
 use super::cluster_stop;
@@ -43,7 +43,7 @@ pub(super) struct NodeInternals {
     /// The node's open links and failed connection attempts. It is unrelated to tracing.
     pub(super) traces: Traces,
     /// The results of looking up the names of the join list.
-    pub(super) join_addresses: watch::Receiver<actors::JoinAddresses>,
+    pub(super) join_addresses: watch::Receiver<tenure_actors::JoinAddresses>,
     /// The linked nodes that gossip does not reach.
     pub(super) without_gossip: watch::Receiver<WithoutGossip>,
     pub(super) membership: Membership,
@@ -150,7 +150,7 @@ impl NodeAccess for NodeInternals {
         self.join_addresses.borrow().unresolved.clone()
     }
 
-    fn cluster(&self) -> protocol::ClusterId {
+    fn cluster(&self) -> tenure_protocol::ClusterId {
         self.mastership.borrow().cluster
     }
 

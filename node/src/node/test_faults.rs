@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use platform::switches::{Switch, Switches};
-use protocol::Revision;
-use protocol::state::{Answer, Refused};
-use sdk::error::Error;
+use tenure_platform::switches::{Switch, Switches};
+use tenure_protocol::Revision;
+use tenure_sdk::error::Error;
+use tenure_state::{Answer, Refused};
 use tokio::time::Instant;
 
 /// Executes a write, and holds its response back for as long as the test wishes, or until the write's `timeout`.

@@ -41,23 +41,23 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::Fence;
-use protocol::state::{FailureCause, Outcome, Parent};
-use protocol::wire::MAX_VALUE;
-use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, RunOrder};
-use sdk::client::Client;
-use sdk::handler::exec;
-use sdk::handler::lease::SharedLease;
-use sdk::handler::reports::{Reports, store_delay};
-use sdk::handler::slot::Slot;
-use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::{StopSignal, TaskCx, TaskCxInternals as _};
-use sdk::handler::task_error::TaskError;
-use sdk::handler::task_logs::{LogOwner, TaskLogs};
-use sdk::handler::traces::AttemptSpan;
-use sdk::handler::waits;
-use sdk::tasks::attached::SessionWatcher;
-use sdk::tasks::hooks;
+use tenure_protocol::Fence;
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, RunOrder};
+use tenure_sdk::client::Client;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::lease::SharedLease;
+use tenure_sdk::handler::reports::{Reports, store_delay};
+use tenure_sdk::handler::slot::Slot;
+use tenure_sdk::handler::task::RawHandler;
+use tenure_sdk::handler::task_cx::{StopSignal, TaskCx, TaskCxInternals as _};
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_sdk::handler::task_logs::{LogOwner, TaskLogs};
+use tenure_sdk::handler::traces::AttemptSpan;
+use tenure_sdk::handler::waits;
+use tenure_sdk::tasks::attached::SessionWatcher;
+use tenure_sdk::tasks::hooks;
+use tenure_state::{FailureCause, Outcome, Parent};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
@@ -315,7 +315,7 @@ async fn supervise_handler(
 ) -> HandlerEnd {
     // The handler's future. Within `scope`, its waits for other tasks lend this slot. `timing` is set only if the
     // attempt is relayed.
-    let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
+    let work = slot.clone().scope(tenure_sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
 
     // Resolves when the handler must be dropped: the attempt was cancelled, and its grace period has passed.
     let grace_over = async {
@@ -454,12 +454,12 @@ impl Drop for RemoveAttemptOnDrop {
     }
 }
 
-impl actors::Executor for Handlers {
-    fn start(&self, run: RunOrder, done: actors::ResultReporter) {
+impl tenure_actors::Executor for Handlers {
+    fn start(&self, run: RunOrder, done: tenure_actors::ResultReporter) {
         Self::start(self, run, Slot::new(done.lender()), move |outcome| done.finish(outcome));
     }
 
-    fn relay(&self, worker: Address, run: RunOrder, done: actors::ResultReporter) {
+    fn relay(&self, worker: Address, run: RunOrder, done: tenure_actors::ResultReporter) {
         let Some(workers) = &self.http_workers else { return };
         let (handler, timing) = workers.handler(&run.grant, worker);
         let is_brought = workers.is_brought(worker, run.grant.fence);
@@ -471,7 +471,7 @@ impl actors::Executor for Handlers {
         self.http_workers.iter().for_each(|workers| workers.hear(worker, news.clone()));
     }
 
-    fn note_lease(&self, lease: actors::WorkerLease) {
+    fn note_lease(&self, lease: tenure_actors::WorkerLease) {
         self.lease.set(lease);
     }
 
@@ -505,10 +505,10 @@ mod tests {
 
     use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
-    use protocol::master::Grant;
-    use protocol::state::{Delivery, TaskEffect};
-    use protocol::worker::LAST_WORDS;
-    use protocol::{Attempt, Epoch, SessionId, TaskId};
+    use tenure_protocol::master::Grant;
+    use tenure_protocol::worker::LAST_WORDS;
+    use tenure_protocol::{Attempt, Epoch, SessionId, TaskId};
+    use tenure_state::{Delivery, TaskEffect};
     use tokio::sync::{Notify, oneshot};
 
     use super::*;

@@ -1,10 +1,10 @@
 //! The facts of commands in the task history.
 
-use api::types::Schedule;
 use bytes::Bytes;
-use protocol::state::TaskStage;
-use protocol::task_history::EndedTask;
-use sdk::handler::exec::{self, ExecPayload, Report};
+use tenure_api::types::Schedule;
+use tenure_protocol::task_history::EndedTask;
+use tenure_sdk::handler::exec::{self, ExecPayload, Report};
+use tenure_state::TaskStage;
 
 /// Replaces the input of a command with its command line, and its report with its exit code and stderr. The environment
 /// and stdin are left out, because they may hold secrets.

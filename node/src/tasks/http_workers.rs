@@ -12,7 +12,7 @@
 //! 4. The program sends the result (`finish`), and the handler returns it. If the program leaves or is silent for too
 //!    long, the attempt fails or is handed back to the master.
 //!
-//! State machines in `protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and leases,
+//! State machines in `tenure_protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and leases,
 //! [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
 //!
 //! If an attempt is cancelled, its handler must not return while the program may still run it. So the handler waits
@@ -38,16 +38,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use parking_lot::Mutex;
-use protocol::sorting::CollectTree as _;
-use protocol::state::{TokenHash, WorkerOffer};
-use protocol::worker::{Address, Handout, HandoutInput, Input, Loan, OutsideInput, PollFacts, Unreported};
-use protocol::{Fence, NodeId};
-use sdk::handler::task_cx::TaskCxInternals as _;
-use sdk::handler::task_error::TaskError;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::worker::{Address, Handout, HandoutInput, Input, Loan, OutsideInput, PollFacts, Unreported};
+use tenure_protocol::{Fence, NodeId};
+use tenure_sdk::handler::task_cx::TaskCxInternals as _;
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_state::{TokenHash, WorkerOffer};
 use tokio::sync::{Notify, oneshot};
 
 use self::attempts::RelayedAttempts;

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use api::diagnostic::{Code, Diagnostic};
-use sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::handler::task::{RawHandler, TaskHandler, Typed};
 
 /// The handlers of a node, by kind.
 #[derive(Default)]

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use protocol::SessionId;
-use protocol::state::{Resources, WorkerView};
-use sdk::client::Client;
-use sdk::error::Error;
-use sdk::tasks::outside;
+use tenure_protocol::SessionId;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::outside;
+use tenure_state::{Resources, WorkerView};
 
 /// The amounts that live and stopping attempts hold, by the sessions of their workers.
 #[derive(Default)]

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::future::join_all;
-use harness::chaos::{self, Chaos, Target, Timeline};
-use sdk::error::StartError;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::chaos::{self, Chaos, Target, Timeline};
+use tenure_sdk::error::StartError;
 use tokio::sync::oneshot;
 
 /// Calls a workload again and again, until the last fault has healed.
@@ -79,7 +79,7 @@ pub(super) async fn run<T: Target + Send + 'static, F: Future>(
     timeline.begin_workload();
 
     let thread = std::thread::spawn(move || {
-        harness::runtime().block_on(async {
+        tenure_harness::runtime().block_on(async {
             tokio::select! {
                 outcome = inject(&mut cluster, &chaos, &is_over_flag, workload_ended) => drop(report.send(outcome)),
                 _ = cancelled => {}

@@ -13,8 +13,8 @@ mod chaos;
 mod in_process;
 mod processes;
 
-pub use harness::ProxyState;
-pub use harness::chaos::{Chaos, Fault, InjectedFault, Situation, Timeline};
+pub use tenure_harness::ProxyState;
+pub use tenure_harness::chaos::{Chaos, Fault, InjectedFault, Situation, Timeline};
 
 pub use self::in_process::{Builder, History, NodeSettings, TestCluster, TestNode};
 pub use self::processes::{ProcessBuilder, ProcessCluster};

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actors::KeptSession;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _};
-use protocol::client::{CallWork, Validity};
-use protocol::state::{
+use tenure_actors::KeptSession;
+use tenure_protocol::client::{CallWork, Validity};
+use tenure_protocol::{ClaimId, Fence, SessionId};
+use tenure_sdk::client::Backend;
+use tenure_sdk::coordination::OnceError;
+use tenure_sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, release};
+use tenure_sdk::keys::kv::{held, put};
+use tenure_state::{
     Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSession, Operation, Query, RightId, RightKind, RightOperation,
 };
-use protocol::{ClaimId, Fence, SessionId};
-use sdk::client::Backend;
-use sdk::coordination::OnceError;
-use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, release};
-use sdk::keys::kv::{held, put};
 
 use crate::prelude::*;
 
@@ -46,7 +46,7 @@ async fn a_lock_has_one_holder_and_its_next_one_a_greater_fence() {
     assert!(matches!(two.lock("a").await, Err(Error::Held { fence: held }) if held == fence));
     assert!(matches!(two.lock("a").wait(Duration::ZERO).await, Err(Error::Held { fence: held }) if held == fence));
     assert!(matches!(two.lock("a").wait(SPAN).await, Err(Error::Held { fence: held }) if held == fence));
-    let line = sdk::coordination::watch::look(&one, guard.held.claim().right()).await.unwrap();
+    let line = tenure_sdk::coordination::watch::look(&one, guard.held.claim().right()).await.unwrap();
     assert_eq!(line.waiting, 0, "whoever waited in vain has left the line");
     let waits = tokio::spawn(async move { two.lock("a").wait_long().await });
     guard.release().await.unwrap();
@@ -77,7 +77,7 @@ async fn whoever_stops_waiting_has_left_the_line() {
     let guard = one.lock("a").await.unwrap();
     let given_up = tokio::spawn(async move { two.lock("a").wait_long().await });
     let right = RightId::new(RightKind::Lock, "a");
-    while sdk::coordination::watch::look(&one, &right).await.unwrap().waiting == 0 {
+    while tenure_sdk::coordination::watch::look(&one, &right).await.unwrap().waiting == 0 {
         tokio::task::yield_now().await;
     }
     given_up.abort();
@@ -115,8 +115,8 @@ async fn a_guard_hears_that_its_claim_was_given_back_in_its_name() {
     let release = release(&other, right, (session.id(), claim));
     let (lost, released) = tokio::join!(work, release);
     released.unwrap();
-    assert_eq!(lost, Err(sdk::coordination::session::Lost::Gone));
-    assert_eq!((guard.lost().await, guard.valid_for()), (sdk::coordination::session::Lost::Gone, None));
+    assert_eq!(lost, Err(tenure_sdk::coordination::session::Lost::Gone));
+    assert_eq!((guard.lost().await, guard.valid_for()), (tenure_sdk::coordination::session::Lost::Gone, None));
     let kept = kept.unwrap();
     assert!(!session.is_lost() && kept.valid_for().is_some(), "the session and its other rights go on");
     let next = other.lock("a").await.unwrap();
@@ -426,7 +426,7 @@ impl Backend for Outage {
     }
 
     fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
-        let (clock, mut sessions) = (actors::Clock::default(), self.sessions.lock());
+        let (clock, mut sessions) = (tenure_actors::Clock::default(), self.sessions.lock());
         let (sender, validity) = tokio::sync::watch::channel(Validity::Until(clock.now() + LONG));
         sessions.push(sender);
         std::future::ready(Ok(KeptSession { id: SessionId(sessions.len() as u64), validity, clock })).boxed()

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use api::diagnostic::Code;
 use parking_lot::Mutex;
+use tenure_api::diagnostic::Code;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::prelude::*;
@@ -272,7 +272,7 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_was_let_in_once_hears_of_no_refusal_any_more() {
     let foreign = Node::builder("foreign").ephemeral().profile(Profile::DEV).start().await.unwrap();
-    let ports = sdk::os::ports::reserve(1).unwrap();
+    let ports = tenure_sdk::os::ports::reserve(1).unwrap();
     let own = ports[0].address.to_string();
     let client = Client::connect("single", [foreign.address().to_string(), own.clone()]).await.unwrap();
     let client = client.timeout(Duration::from_millis(100));
@@ -307,8 +307,8 @@ async fn a_client_that_was_given_another_name_is_told_so() {
 /// Forwards the TCP connections and the datagrams that arrive at `outer` to a node at `inner`, as a router with NAT
 /// does. Answers to datagrams go to `peer`.
 async fn forward(outer: SocketAddr, inner: SocketAddr, peer: SocketAddr) {
-    let streams = sdk::os::ports::listen(outer).unwrap();
-    let datagrams = actors::links::rebind::retry_while_in_use(|| std::net::UdpSocket::bind(outer)).unwrap();
+    let streams = tenure_sdk::os::ports::listen(outer).unwrap();
+    let datagrams = tenure_actors::links::rebind::retry_while_in_use(|| std::net::UdpSocket::bind(outer)).unwrap();
     streams.set_nonblocking(true).and_then(|()| datagrams.set_nonblocking(true)).unwrap();
     let (streams, datagrams) = (TcpListener::from_std(streams).unwrap(), UdpSocket::from_std(datagrams).unwrap());
     tokio::spawn(async move {
@@ -333,7 +333,7 @@ async fn forward(outer: SocketAddr, inner: SocketAddr, peer: SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_behind_another_address_is_reached_at_the_one_that_it_advertises() {
-    let ports = sdk::os::ports::reserve(3).unwrap();
+    let ports = tenure_sdk::os::ports::reserve(3).unwrap();
     let (inner, outer, other) = (ports[0].address, ports[1].address, ports[2].address);
     forward(outer, inner, other).await;
     // On many systems, the first address of this name is an IPv6 address, where no node listens.

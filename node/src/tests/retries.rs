@@ -1,9 +1,9 @@
 //! The defaults and the delays of an HTTP worker.
 
-use api::client::Cluster;
-use api::tasks::workers;
-use api::types::{FailAttempt, NewWorker, PollTasks, TaskState as Shown};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::tasks::workers;
+use tenure_api::types::{FailAttempt, NewWorker, PollTasks, TaskState as Shown};
 
 use super::*;
 

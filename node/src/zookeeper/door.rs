@@ -5,10 +5,10 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use api::stream::Stream;
-use platform::local_users::{LocalUsers, PeerUser};
-use protocol::state::Network;
-use security::{HttpsServer, PortServer};
+use tenure_api::stream::Stream;
+use tenure_platform::local_users::{LocalUsers, PeerUser};
+use tenure_security::{HttpsServer, PortServer};
+use tenure_state::Network;
 use tokio::net::TcpStream;
 
 /// The conditions under which a connection reaches the gateway.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use protocol::Profile;
-use protocol::effects::{Part, Role};
-use protocol::replica::Status;
-use sdk::os::open_files;
-use zookeeper::{EnsembleView, Input, ServerMode, Service};
+use tenure_protocol::Profile;
+use tenure_protocol::effects::{Part, Role};
+use tenure_protocol::replica::Status;
+use tenure_sdk::os::open_files;
+use tenure_zookeeper::{EnsembleView, Input, ServerMode, Service};
 
 use super::server::ZooKeeperServer;
 use crate::cluster::node_access::{Member, NodeAccess, Presence};
@@ -54,7 +54,7 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
         (_, Part::Voter) => ServerMode::Follower,
         _ => ServerMode::Observer,
     };
-    let open_files = platform::system().open_files().unwrap_or(0);
+    let open_files = tenure_platform::system().open_files().unwrap_or(0);
     let synced_followers = status.heard.len().saturating_sub(1);
     let is_observer = |member: &Member| member.part == Part::Learner && member.presence == Presence::Alive;
     let observers = node.members().into_iter().filter(is_observer).count();

@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use actors::{ClientHandle, TreeFeed};
-use api::stream::Stream;
 use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
-use protocol::{Nanos, UnixTime};
-use sdk::os::service_thread::vital;
+use tenure_actors::{ClientHandle, TreeFeed};
+use tenure_api::stream::Stream;
+use tenure_protocol::{Nanos, UnixTime};
+use tenure_sdk::os::service_thread::vital;
+use tenure_zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
-use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
 
 use super::door::PortAdmission;
 
@@ -137,7 +137,7 @@ impl ZooKeeperServer {
             let wait = {
                 let mut state = self.0.state.lock();
                 state.timer = state.gateway.next_deadline();
-                state.timer.since(actors::now()).min(TIMER_MAX)
+                state.timer.since(tenure_actors::now()).min(TIMER_MAX)
             };
             if tokio::time::timeout(wait, self.0.deadline_moved_up.notified()).await.is_err() {
                 self.step(Input::Tick);
@@ -217,7 +217,7 @@ impl ZooKeeperServer {
         let mut inputs: VecDeque<_> = self.0.feed.take().map(Input::News).into_iter().chain([input]).collect();
         let mut effects = Vec::new();
         while let Some(input) = inputs.pop_front() {
-            state.gateway.step(actors::now(), UnixTime(actors::unix_ms()), input, &mut effects);
+            state.gateway.step(tenure_actors::now(), UnixTime(tenure_actors::unix_ms()), input, &mut effects);
             inputs.extend(effects.drain(..).filter_map(|effect| self.carry_out(state, effect)));
         }
         // While a client watches or waits, the gateway is *eager*: the feed must wake `follow_tree` for every change.

@@ -4,11 +4,11 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use security::FileStamp;
-use zookeeper::Input;
-use zookeeper::jaas::Users;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_security::FileStamp;
+use tenure_zookeeper::Input;
+use tenure_zookeeper::jaas::Users;
 
 use super::server::ZooKeeperServer;
 

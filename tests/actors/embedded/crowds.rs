@@ -1,10 +1,10 @@
 //! Many concurrent messages and replies.
 
 use futures_util::future::try_join_all;
-use sdk::client::ClientInternals as _;
 use serde::{Deserialize, Serialize};
 use tenure::actor::{ActorError, DurableActor, Turn};
 use tenure::testing::TestCluster;
+use tenure_sdk::client::ClientInternals as _;
 
 use super::{LONG, index_of, until, with_cluster};
 

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use protocol::state::{Query, Stalls};
-use sdk::client::ClientInternals as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenure::actor::{ActorError, ActorFailure, DurableActor, MessageId, Turn};
 use tenure::prelude::*;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{Query, Stalls};
 
 use super::{LONG, index_of, until, with_cluster};
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt as _, future};
 use parking_lot::Mutex;
-use protocol::state::{SetId, SetPurpose};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tenure::actor::ActorCx;
 use tenure::prelude::*;
+use tenure_state::{SetId, SetPurpose};
 
 use super::{LONG, until, with_cluster};
 
@@ -85,7 +85,7 @@ fn a_full_stop_loses_nothing_while_a_non_voter_runs_a_task() {
 /// The first three nodes are the voters, and the last node runs the task.
 fn stop_all_and_restart(count: usize) {
     let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
-    let ports = harness::reserve_ports(count).unwrap();
+    let ports = tenure_harness::reserve_ports(count).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
     let logs = Vec::from_iter((0..count).map(|_| Log::default()));
     let start = |index: usize, runs_tasks: bool| {
@@ -110,7 +110,8 @@ fn stop_all_and_restart(count: usize) {
 
         // The last node is cordoned, and then the others.
         let sets = [SetId::new(SetPurpose::Application, "match"), SetId::new(SetPurpose::Singleton, "lobby")];
-        let members = async |set: &SetId| sdk::coordination::shards::look(&client, set, None).await.unwrap().members;
+        let members =
+            async |set: &SetId| tenure_sdk::coordination::shards::look(&client, set, None).await.unwrap().members;
         let last = tokio::spawn(last.shutdown(3 * LONG));
         for set in &sets {
             until(async || members(set).await.iter().any(|member| member.is_draining)).await;
@@ -188,7 +189,7 @@ async fn last_chains(cx: &TaskCx, count: u64) -> Result<(), TaskError> {
 #[test]
 fn a_full_stop_delivers_the_messages_of_nodes_that_do_not_host_their_kind() {
     let (_turn, home, hops) = (crate::support::Turn::take(), tempfile::tempdir().unwrap(), Hops::default());
-    let ports = harness::reserve_ports(5).unwrap();
+    let ports = tenure_harness::reserve_ports(5).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
     // Two voters only vote. The third and a non-voter host one kind each, and the last node only runs a task.
     let start = |index: usize| {

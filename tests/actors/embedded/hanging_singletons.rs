@@ -1,12 +1,12 @@
 //! Singletons that hang in their start or in a handler.
 
 use futures_util::future;
-use protocol::state::{Query, Stalls};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use ractor_cluster::RactorClusterMessage;
-use sdk::actors::host::ActorHosts;
-use sdk::client::ClientInternals as _;
 use tenure::actor::Singleton;
+use tenure_sdk::actors::host::ActorHosts;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{Query, Stalls};
 
 use super::{LONG, until, with_cluster};
 
@@ -50,7 +50,8 @@ fn a_singleton_that_hangs_is_reported_and_makes_way_for_a_newer_version() {
         async |cluster| {
             let client = cluster.client(0).timeout(LONG);
             let host = |singleton: Singleton, hangs_in_start: bool| {
-                let hosted = sdk::actors::singleton::hosted(singleton, move |_| (Sleeper { hangs_in_start }, ()));
+                let hosted =
+                    tenure_sdk::actors::singleton::hosted(singleton, move |_| (Sleeper { hangs_in_start }, ()));
                 ActorHosts::start(&client, "n1", [hosted])
             };
             let problems = async || {

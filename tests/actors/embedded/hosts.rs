@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture};
 use parking_lot::Mutex;
-use protocol::SessionId;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Answer, Host, OpenSession, Operation, Query};
-use sdk::actors::host::{ActorHosts, Hosted};
-use sdk::client::{Backend, ClientInternals as _};
 use tenure::{Client, Error, Profile};
+use tenure_actors::KeptSession;
+use tenure_protocol::SessionId;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_sdk::actors::host::{ActorHosts, Hosted};
+use tenure_sdk::client::{Backend, ClientInternals as _};
+use tenure_state::{Answer, Host, OpenSession, Operation, Query};
 
 use super::crowds::Counter;
 use super::{LONG, until, with_cluster};
@@ -24,7 +24,7 @@ fn a_node_takes_no_shards_while_its_state_is_behind() {
         |nodes| nodes.nodes(1),
         async |cluster| {
             let (client, looks) = (cluster.client(0).timeout(LONG), AtomicU32::new(0));
-            let _hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
+            let _hosts = host(&client, tenure_sdk::actors::durable(Counter), move |work| match work {
                 CallWork::Read(Query::Summary, Consistency::Stale) if looks.fetch_add(1, Ordering::SeqCst) < 3 => {
                     Some(future::ok(Answer::Summary(Default::default())).boxed())
                 }
@@ -46,7 +46,7 @@ fn a_node_is_not_ready_while_a_quota_keeps_it_from_hosting() {
             let full = Error::Quota("the cluster is full".into());
             let refusal = Arc::new(Mutex::new(Some(full.clone())));
             let (client, injected) = (cluster.client(0).timeout(LONG), refusal.clone());
-            let hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
+            let hosts = host(&client, tenure_sdk::actors::durable(Counter), move |work| match work {
                 CallWork::Write(Operation::Shards(_)) => injected.lock().clone().map(|why| future::err(why).boxed()),
                 _ => None,
             });

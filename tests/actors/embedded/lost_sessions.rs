@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture};
 use parking_lot::Mutex;
-use protocol::SessionId;
-use protocol::client::{CallWork, SessionLoss, Validity};
-use protocol::state::{Answer, Host, OpenSession, Operation, ShardAction};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use sdk::actors::host::Hosted;
-use sdk::client::{Backend, ClientInternals as _};
 use tenure::actor::Singleton;
 use tenure::{Client, Error, Profile};
+use tenure_actors::KeptSession;
+use tenure_protocol::SessionId;
+use tenure_protocol::client::{CallWork, SessionLoss, Validity};
+use tenure_sdk::actors::host::Hosted;
+use tenure_sdk::client::{Backend, ClientInternals as _};
+use tenure_state::{Answer, Host, OpenSession, Operation, ShardAction};
 use tokio::sync::watch;
 
 use super::hosts::host;
@@ -80,7 +80,7 @@ struct Lingering(Arc<Counts>);
 
 fn singleton(name: &'static str, counts: &Arc<Counts>) -> Hosted {
     let counts = counts.clone();
-    sdk::actors::singleton::hosted(Singleton::new(name), move |_| (Lingering(counts.clone()), ()))
+    tenure_sdk::actors::singleton::hosted(Singleton::new(name), move |_| (Lingering(counts.clone()), ()))
 }
 
 impl Actor for Lingering {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, future};
 use parking_lot::Mutex;
-use protocol::client::CallWork;
-use protocol::effects::Part;
-use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
-use sdk::client::ClientInternals as _;
 use tenure::actor::{ActorFailure, Singleton};
 use tenure::prelude::*;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::effects::Part;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 
 use super::{LONG, hosts, index_of, until, with_cluster};
 
@@ -207,7 +207,7 @@ fn a_singleton_works_while_the_note_of_its_start_is_pending() {
         |nodes| nodes.nodes(1),
         async |cluster| {
             let client = cluster.client(0).timeout(LONG);
-            let scribe = sdk::actors::singleton::hosted("scribe".into(), |cx| (Scribe::default(), cx.fence()));
+            let scribe = tenure_sdk::actors::singleton::hosted("scribe".into(), |cx| (Scribe::default(), cx.fence()));
             let _hosts = hosts::host(&client, scribe, |work| {
                 let CallWork::Write(Operation::Actors(ActorOperation { action, .. })) = work else { return None };
                 matches!(action, ActorAction::NoteStart { .. }).then(|| future::pending().boxed())
@@ -299,7 +299,7 @@ fn post_stop_gets_its_drain_time_on_a_non_voter_when_the_voters_have_none() {
 fn is_flushed_when_all_stop(nodes: usize) -> bool {
     let host = nodes - 1;
     let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
-    let ports = harness::reserve_ports(4).unwrap();
+    let ports = tenure_harness::reserve_ports(4).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
     let is_flushed = Arc::new(Mutex::new(false));
     let start = |index: usize| {

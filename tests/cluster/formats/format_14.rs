@@ -1,8 +1,8 @@
 //! Checks of the content that is new in format 14.
 
-use api::client::Request;
 use axum::http::Method;
 use serde_json::{Value, json};
+use tenure_api::client::Request;
 
 use super::part::Part;
 

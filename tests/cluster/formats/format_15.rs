@@ -1,7 +1,7 @@
 //! Checks of the content that is new in format 15.
 
-use api::client::Request;
 use serde_json::json;
+use tenure_api::client::Request;
 
 use super::part::Part;
 use crate::support::TestCluster;

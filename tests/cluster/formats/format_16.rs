@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use api::client::Request;
-use api::diagnostic::{Code, Diagnostic};
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
+use tenure_api::client::Request;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use super::format_15::download;
 use super::part::Part;

@@ -14,9 +14,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use api::types::{Counter, Limit, ProblemCode, Quota, Right, Schedule, TaskState, TreePath};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tenure_api::types::{Counter, Limit, ProblemCode, Quota, Right, Schedule, TaskState, TreePath};
 
 use self::part::Part;
 use crate::support::{TestCluster, command};

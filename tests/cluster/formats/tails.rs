@@ -2,9 +2,9 @@
 //!
 //! `tests/data/write_tails.py` has written the data. Two voters start first and convert it, and the third one follows.
 
-use api::types::{Counter, Status, TaskState};
-use protocol::version::Version;
 use serde::Deserialize;
+use tenure_api::types::{Counter, Status, TaskState};
+use tenure_protocol::version::Version;
 
 use super::unpacked;
 use crate::support::TestCluster;

@@ -17,9 +17,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::types::Members;
-use protocol::version::Version;
 use tenure::{Node, Profile};
+use tenure_api::types::Members;
+use tenure_protocol::version::Version;
 
 use crate::support::{BINARY, Clients, Running, Submitters, TIMEOUT, TestCluster, Writer, command_of};
 use observer::Observer;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::types::Status;
 use parking_lot::Mutex;
+use tenure_api::types::Status;
 use tokio::task::JoinHandle;
 
 use crate::support::{TestCluster, sized};
@@ -38,7 +38,7 @@ impl Observer {
         let task = cluster.spawn(async move {
             loop {
                 for node in &nodes {
-                    if let Some(status) = harness::ask::<Status>(*node, "/v1/status").await {
+                    if let Some(status) = tenure_harness::ask::<Status>(*node, "/v1/status").await {
                         notes.lock().add(*node, status);
                     }
                 }

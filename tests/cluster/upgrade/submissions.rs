@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use futures_util::{StreamExt as _, stream};
+use tenure_api::client::Cluster;
+use tenure_api::types::{NewTask, NewTasks, RecordedTasks, TaskEventKind, TaskState};
 use tokio::task::JoinHandle;
 
 use crate::support::{Brake, TIMEOUT, TestCluster, sized};

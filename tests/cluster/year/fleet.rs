@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use api::types::Status;
-use harness::{ReservedPort, reserve_ports};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
+use tenure_api::types::Status;
+use tenure_harness::{ReservedPort, reserve_ports};
 
 use crate::support::{BINARY, Running, TIMEOUT, comes_true, command};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
 use parking_lot::Mutex;
+use tenure_api::client::Cluster;
 
 use crate::support::{TIMEOUT, put, runtime, sized};
 

@@ -14,10 +14,10 @@ mod load;
 
 use std::collections::BTreeSet;
 
-use api::types::{Members, Presence, Status};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use tenure_api::types::{Members, Presence, Status};
 
 use crate::support::{Turn, number_from, sized};
 use fleet::Fleet;

@@ -22,7 +22,7 @@ mod clients;
 mod rust_driver;
 mod scene;
 
-use api::types::Holder;
+use tenure_api::types::Holder;
 
 use self::clients::{HOLDERS, Job, WAITERS, WATCHES};
 use self::scene::Scene;

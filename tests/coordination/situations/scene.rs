@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::types::{Holder, Keys, Right};
 use axum::http::Method;
 use serde_json::{Value, json};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::types::{Holder, Keys, Right};
 
 use super::clients::{CLIENTS, Client, Driver, ELECTION, GROUP, HOLDERS, Job, PREFIX, WAITERS, WATCHES};
 use crate::support::{TIMEOUT, TestCluster, comes_true, lan, number_from, put};

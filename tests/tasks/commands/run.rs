@@ -5,8 +5,8 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use api::types::TaskState;
 use nix::sys::signal::Signal;
+use tenure_api::types::TaskState;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Running, TestCluster, command, command_of};
@@ -156,7 +156,7 @@ fn a_run_passes_on_stdin_and_the_chosen_variables() {
     let nodes = cluster.processes.https().join(",");
     let submit = command(&["--node", &nodes, "submit", "exec", "--", "cat"], cluster.processes.folder());
     let warning = err(&fed(&cluster, submit, b"ignored"));
-    assert_eq!(warning.contains("does not get the data on stdin"), !platform::is_portable(), "{warning}");
+    assert_eq!(warning.contains("does not get the data on stdin"), !tenure_platform::is_portable(), "{warning}");
     let script = r#"while read -r word; do "$0" --node "$1" submit exec -- echo "$word"; done"#;
     let shell = command_of(Path::new("sh"), &["-c", script, BINARY, &nodes], cluster.processes.folder());
     assert_eq!(err(&fed(&cluster, shell, b"a\nb\n")), "");

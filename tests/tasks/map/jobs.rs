@@ -3,9 +3,9 @@
 use std::fs::{self, File};
 use std::process::Output;
 
-use api::tasks::jobs;
-use api::types::Job;
 use nix::sys::signal::Signal;
+use tenure_api::tasks::jobs;
+use tenure_api::types::Job;
 
 use super::results::{lose_outputs, seq};
 use super::{map, text};

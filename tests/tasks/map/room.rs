@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::process::Child;
 
-use api::client::Request;
-use sdk::tasks::attached::REASON;
+use tenure_api::client::Request;
+use tenure_sdk::tasks::attached::REASON;
 
 use crate::command_line::{ask, out};
 use crate::support::{TestCluster, command};

@@ -1,7 +1,7 @@
 //! Tests of the way of amounts from the command line to a command.
 
-use api::types::{ClusterProblems, TaskState};
 use serde_json::json;
+use tenure_api::types::{ClusterProblems, TaskState};
 
 use super::{node, run, submit, worker_below};
 use crate::command_line::{ask, err};

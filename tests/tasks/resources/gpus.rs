@@ -1,9 +1,9 @@
 //! Tests that no GPU has two holders, and that retries leave a broken one.
 
-use api::types::{ProblemCode, TaskState, Workers};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getuid};
 use serde_json::json;
+use tenure_api::types::{ProblemCode, TaskState, Workers};
 
 use super::{node, run, submit, worker, worker_below};
 use crate::support::{BINARY, Ledger, TestCluster, skipped, write_script};

@@ -1,6 +1,6 @@
 //! Tests of tasks that have resources and wait for their children.
 
-use api::types::TaskState;
+use tenure_api::types::TaskState;
 
 use super::{node, run, submit, worker};
 use crate::support::BINARY;

@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use api::types::{Task, TaskState};
 use tenure::builtin::exec::Usage;
+use tenure_api::types::{Task, TaskState};
 
 use super::{node, run, submit, worker, worker_below};
 use crate::command_line::{ask, err, out};

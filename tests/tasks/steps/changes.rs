@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::dice::Dice;
 use tenure::Remedy;
 use tenure::prelude::*;
+use tenure_state::dice::Dice;
 
 use super::{DAY, details, note, notes, until, with_one_slot};
 

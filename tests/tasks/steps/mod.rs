@@ -16,10 +16,10 @@ mod waits;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::state::{StepPause, TaskDetails};
-use sdk::client::ClientInternals as _;
 use tenure::prelude::*;
 use tenure::testing::{Builder, TestCluster};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{StepPause, TaskDetails};
 
 use crate::support::Turn;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::effects::Part;
-use sdk::tasks::attached;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
+use tenure_protocol::effects::Part;
+use tenure_sdk::tasks::attached;
 
 use super::{CALM, DAY, LONG, in_turn, note, notes, until, until_asleep, until_noted, with_one_slot};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
-use protocol::state::dice::Dice;
 use tenure::prelude::*;
+use tenure_state::dice::Dice;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 

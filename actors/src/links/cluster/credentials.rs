@@ -18,9 +18,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use platform::partition;
-use security::{IssuedCredentials, Newcomer};
 use serde::{Deserialize, Serialize};
+use tenure_platform::partition;
+use tenure_security::{IssuedCredentials, Newcomer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -89,7 +89,7 @@ pub(super) async fn serve(shared: &SharedLinkState, mut stream: TcpStream, from:
     let ours = &shared.table.identity.cluster_name;
     let answer = if cluster_name == *ours {
         let (answer, answered) = oneshot::channel();
-        let token = token.map(|token| security::token_hash(&token));
+        let token = token.map(|token| tenure_security::token_hash(&token));
         let request = CredentialsRequest { from, key, name, token, answer };
         // The send fails if the node is stopping or has too many requests. That drops the sender `answer`, so the wait
         // below ends immediately.
@@ -138,7 +138,7 @@ pub async fn ask_for_credentials(
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
             Err(no_answer("this node cannot issue certificates, or did not start yet".to_owned()))
         }
-        Ok(Err(error)) => Err(no_answer(security::distrust(&error).unwrap_or_else(|| error.to_string()))),
+        Ok(Err(error)) => Err(no_answer(tenure_security::distrust(&error).unwrap_or_else(|| error.to_string()))),
         Err(_) => Err(no_answer("no answer in time".to_owned())),
     }
 }

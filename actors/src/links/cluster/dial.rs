@@ -21,7 +21,7 @@
 //!   connections. So a node that is starting is found soon after it listens.
 //! * At the address of a voter, that pause is at most [`VOTER_PAUSE`]. So a node that starts there with an empty disk
 //!   is called before it creates a cluster of its own.
-//! * A client has links to one cluster only (see [`protocol::client::ClusterChoice`]).
+//! * A client has links to one cluster only (see [`tenure_protocol::client::ClusterChoice`]).
 //! * While there is no response, a new connection is tried every quarter of a second. The kernel repeats the first
 //!   packet of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
 //! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at the same
@@ -39,10 +39,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use platform::local_users::PeerUser;
-use platform::partition;
-use protocol::backoff::Backoff;
-use protocol::{ClusterId, NodeId};
+use tenure_platform::local_users::PeerUser;
+use tenure_platform::partition;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::{ClusterId, NodeId};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -222,7 +222,11 @@ async fn shake_hands(
         Err(error) => {
             let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
             let refused = shared.refuse(addr, why);
-            return if security::is_clock_error(&error) { DialOutcome::Failed(LinkFault::Clock) } else { refused };
+            return if tenure_security::is_clock_error(&error) {
+                DialOutcome::Failed(LinkFault::Clock)
+            } else {
+                refused
+            };
         }
     };
     let are_histories_exchanged = histories::are_exchanged(&ours, &answer);

@@ -20,8 +20,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use platform::partition;
-use protocol::NodeId;
+use tenure_platform::partition;
+use tenure_protocol::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::SharedLinkState;
@@ -122,4 +122,4 @@ const PAUSES_MS: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 /// Limit for one connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-const MAX_SUSPECTS: usize = protocol::state::bounds::MAX_NODES;
+const MAX_SUSPECTS: usize = tenure_state::bounds::MAX_NODES;

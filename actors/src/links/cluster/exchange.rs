@@ -28,11 +28,11 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use platform::partition;
-use protocol::NodeId;
-use protocol::files::FileCaller;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_platform::partition;
+use tenure_protocol::NodeId;
+use tenure_protocol::files::FileCaller;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

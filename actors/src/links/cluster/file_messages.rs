@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::files::{Backlog, FileId, FileKind, FileLocation, FileRef, Intent, MaintenancePass};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::files::{Backlog, FileId, FileKind, FileLocation, FileRef, Intent, MaintenancePass};
 
 use super::stored::OutputStream;
 use crate::task_history::{HistoryReply, HistoryRequest};

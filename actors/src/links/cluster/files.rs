@@ -14,8 +14,8 @@
 use std::io;
 use std::net::SocketAddr;
 
-use protocol::NodeId;
-use protocol::files::{FileCaller, FileKind};
+use tenure_protocol::NodeId;
+use tenure_protocol::files::{FileCaller, FileKind};
 use tokio::time::timeout;
 
 use super::exchange::{ExchangeConnection, ExchangeRequest, FileExchange, MESSAGE_MAX, TIMEOUT};

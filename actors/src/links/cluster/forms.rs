@@ -5,8 +5,8 @@
 
 use std::net::Ipv4Addr;
 
-use protocol::forms::Forms;
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::forms::Forms;
+use tenure_protocol::{Incarnation, NodeId};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 

@@ -13,8 +13,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::NodeId;
-use protocol::state::WorkerList;
+use tenure_protocol::NodeId;
+use tenure_state::WorkerList;
 use tokio::sync::{mpsc, watch};
 
 use super::credentials::CredentialsRequest;

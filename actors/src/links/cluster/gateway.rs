@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use protocol::version::Version;
-use protocol::{Incarnation, NodeId};
 use ractor::message::{BoxedDowncastErr, SerializedMessage};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Incarnation, NodeId};
 
 use super::stream::{StreamEnd, StreamGuard};
 use crate::links::link::Wire;

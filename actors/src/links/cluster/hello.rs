@@ -22,11 +22,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::{ClusterId, Incarnation, NodeId, wire};
-use security::CertificateName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use tenure_protocol::{ClusterId, Incarnation, NodeId, wire};
+use tenure_security::CertificateName;
 
 use super::hello_stream::HelloStream;
 use crate::links::table::are_compatible;
@@ -206,12 +206,12 @@ pub(super) fn refusal(error: &io::Error) -> Option<Refusal> {
     // The error may wrap a refusal, as in `read`, or report an untrusted certificate. Any other invalid data means that
     // the peer does not speak this protocol at all, which is `Refusal::Version`.
     let known = error.get_ref().and_then(|inside| inside.downcast_ref::<Refusal>()).cloned();
-    let untrusted = || security::distrust(error).map(|why| Refusal::Untrusted { why });
+    let untrusted = || tenure_security::distrust(error).map(|why| Refusal::Untrusted { why });
     known.or_else(untrusted).or_else(|| (error.kind() == io::ErrorKind::InvalidData).then_some(Refusal::Version))
 }
 
 /// The version of the hello, which is the same in all builds. The encodings of the other messages follow from the
-/// version of the cluster (`protocol::version`).
+/// version of the cluster (`tenure_protocol::version`).
 pub(super) const VERSION: u8 = 2;
 
 /// The upper half of [`Hello::gateway`] in a build that compares histories. The builds of cluster version 11 refuse a

@@ -16,12 +16,12 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use platform::partition::PartitionGate;
-use protocol::wire;
 use ractor_cluster::NetworkStream;
-use security::{Newcomer, Tls};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_platform::partition::PartitionGate;
+use tenure_protocol::wire;
+use tenure_security::{Newcomer, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, Join};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -40,7 +40,7 @@ pub(super) enum HelloStream {
 
 /// An encrypted stream. Its [`StreamGuard`] is below TLS, so it is in use before the stream becomes a link.
 pub(super) struct Secure {
-    tls: security::Stream<GuardedStream>,
+    tls: tenure_security::Stream<GuardedStream>,
     guard: Arc<StreamGuard>,
     ended: mpsc::Receiver<StreamEnd>,
 }
@@ -86,7 +86,7 @@ impl HelloStream {
     /// Wraps the socket in its guard, and runs this TLS handshake on it.
     async fn secure<F>(stream: TcpStream, handshake: impl FnOnce(GuardedStream) -> F) -> io::Result<Self>
     where
-        F: Future<Output = io::Result<security::Stream<GuardedStream>>>,
+        F: Future<Output = io::Result<tenure_security::Stream<GuardedStream>>>,
     {
         let (guard, reader, writer, mut ended) = StreamGuard::new(stream);
         // TLS reads in small portions, so a buffer saves system calls.

@@ -75,7 +75,6 @@ impl LinkMonitor {
             Ok(_) => self.watch().await,
             Err(error) => {
                 tracing::warn!(
-                    target: "actors::links::cluster::keeper",
                     peer = %self.link.peer.node, %error,
                     "a link could not be set up"
                 );

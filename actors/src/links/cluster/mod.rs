@@ -32,13 +32,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use platform::local_users::LocalUsers;
-use protocol::client::ClusterChoice;
-use protocol::history::History;
-use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
-use security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
 use sha2::{Digest, Sha256};
+use tenure_platform::local_users::LocalUsers;
+use tenure_protocol::client::ClusterChoice;
+use tenure_protocol::history::History;
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -283,8 +283,8 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
 impl ClusterLinks {
     /// Starts the detection of stalled links, which are then replaced by new ones. The profile's timeouts determine how
     /// long a link may stall. Call it once.
-    pub(crate) fn replace_stalled_links(&self, profile: &protocol::Profile) {
-        self.shared.spawn(stalls::run(self.shared.clone(), protocol::link_plan::stall_limit(profile)));
+    pub(crate) fn replace_stalled_links(&self, profile: &tenure_protocol::Profile) {
+        self.shared.spawn(stalls::run(self.shared.clone(), tenure_protocol::link_plan::stall_limit(profile)));
     }
 
     /// Returns the handle that is raised if a task of the links panics, or the gateway ends.
@@ -518,7 +518,7 @@ fn cookie(cluster_name: &str, secret: Option<&str>) -> String {
     hash.update(cluster_name.as_bytes());
     hash.update(b"\0");
     hash.update(secret.unwrap_or_default().as_bytes());
-    protocol::text::hex(&hash.finalize())
+    tenure_protocol::text::hex(&hash.finalize())
 }
 
 async fn warn_for_ever() {

@@ -19,8 +19,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{Attempt, NodeId};
 
 use super::exchange::{ExchangeConnection, ExchangeRequest, FileExchange};
 use super::{OutputStream, hello};

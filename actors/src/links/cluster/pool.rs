@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 
 use super::hello_stream::HelloStream;
 

@@ -30,12 +30,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::version::Version;
 use ractor::pg::{self, GroupChangeMessage};
 use ractor::registry::PidLifecycleEvent;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, SpawnErr, SupervisionEvent};
 use ractor_cluster::node::{NodeConnectionMode, SessionCheckReply};
 use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionMessage};
+use tenure_protocol::version::Version;
 use tokio::sync::Notify;
 
 use super::gateway::{self, PeerGateway};

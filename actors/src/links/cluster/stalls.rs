@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 use tokio::time::sleep;
 
 use super::SharedLinkState;

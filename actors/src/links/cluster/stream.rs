@@ -25,8 +25,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use platform::partition::PartitionGate;
 use socket2::{SockRef, Socket, TcpKeepalive};
+use tenure_platform::partition::PartitionGate;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -128,9 +128,9 @@ impl StreamGuard {
     }
 
     /// Returns the kernel's counters for the stream, unless it was cut.
-    pub(super) fn segments(&self) -> Option<platform::Segments> {
+    pub(super) fn segments(&self) -> Option<tenure_platform::Segments> {
         let stream = self.stream.lock().clone()?;
-        platform::system().segments(&stream)
+        tenure_platform::system().segments(&stream)
     }
 
     /// Notes the time without a read.
@@ -146,7 +146,7 @@ impl StreamGuard {
     /// `None` if there is no such byte, or if the system does not tell.
     pub(super) fn first_unacknowledged(&self) -> Option<u64> {
         let stream = self.stream.lock().clone()?;
-        let bytes = platform::system().unacknowledged(&stream).filter(|&bytes| bytes > 0)?;
+        let bytes = tenure_platform::system().unacknowledged(&stream).filter(|&bytes| bytes > 0)?;
         Some(self.bytes_written.load(Ordering::Relaxed).saturating_sub(bytes))
     }
 
@@ -280,7 +280,7 @@ pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::system().tune_retransmission(stream, UNACKNOWLEDGED_MAX)
+    tenure_platform::system().tune_retransmission(stream, UNACKNOWLEDGED_MAX)
 }
 
 /// Time without data after which the kernel checks whether the peer's kernel answers, and the interval between such

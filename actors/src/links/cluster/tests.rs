@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::{ClusterId, Incarnation, NodeId, wire};
+use tenure_protocol::{ClusterId, Incarnation, NodeId, wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -401,7 +401,7 @@ async fn links_that_ended_leave_nothing_behind() {
     let left = || {
         let actors = ractor::registry::pid_registry::get_all_pids().len();
         let files = std::fs::read_dir("/dev/fd").expect("the system lists open files").count();
-        let memory = platform::system().resident_bytes(nix::unistd::Pid::this());
+        let memory = tenure_platform::system().resident_bytes(nix::unistd::Pid::this());
         (actors, files, ractor::pg::which_groups().len(), memory)
     };
     for round in 0..=300 {

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use platform::local_users::PeerUser;
+use tenure_platform::local_users::PeerUser;
 use tokio::net::TcpStream;
 
 use super::SharedLinkState;

@@ -5,8 +5,8 @@
 //! of all that precedes it.
 
 use bytes::{Bytes, BytesMut};
-use protocol::wire;
 use sha2::{Digest, Sha256};
+use tenure_protocol::wire;
 
 use super::super::tables::{FORMAT, NEWEST_FORMAT};
 use super::encoder::checksum;

@@ -4,10 +4,10 @@
 //! data format. The parent module describes the file.
 
 use bytes::Bytes;
-use protocol::archive::FilePart;
-use protocol::version::Version;
-use protocol::wire;
 use sha2::{Digest, Sha256};
+use tenure_protocol::archive::FilePart;
+use tenure_protocol::version::Version;
+use tenure_protocol::wire;
 
 use super::super::tables;
 use super::{Description, HEAD, MAGIC, PIECE_MAX, Piece};

@@ -32,13 +32,13 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use protocol::ClusterId;
-use protocol::archive::{BackupCheck, FileName, FilePart, MissingResults};
-use protocol::durable::SnapMeta;
-use protocol::replica::SavedState;
-use protocol::state::{Contents, ImageRestorer, State};
-use protocol::wire;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::ClusterId;
+use tenure_protocol::archive::{BackupCheck, FileName, FilePart, MissingResults};
+use tenure_protocol::durable::SnapMeta;
+use tenure_protocol::replica::SavedState;
+use tenure_protocol::wire;
+use tenure_state::{Contents, ImageRestorer, State};
 
 mod decoder;
 mod encoder;

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use protocol::sorting::OrderBy as _;
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, TASK_LOGS, named, open};
 use crate::task_history::is_segment;
-use protocol::files::FileId;
+use tenure_protocol::files::FileId;
 
 /// The worth of a file, from the least to the most valuable. The files of each worth have a directory of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::durable::{ConfState, SnapMeta};
-use protocol::replica::RecoveredIdentity;
-use protocol::state::{Answer, Command, Operation, Put, State};
-use protocol::version::Version;
-use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
+use tenure_protocol::durable::{ConfState, SnapMeta};
+use tenure_protocol::replica::RecoveredIdentity;
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
+use tenure_state::{Answer, Command, Operation, Put, State};
 
 use super::super::backup::{Backup, BackupError, Decoder, Description, Encoder, PIECE_MAX};
 use super::super::{Recovery, RestoreError, restore, tables};

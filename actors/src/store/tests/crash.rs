@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::coverage::sized;
-use protocol::durable::Durable;
-use protocol::state::dice::Dice;
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::coverage::sized;
+use tenure_protocol::durable::Durable;
+use tenure_protocol::{Incarnation, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore};
 use super::platter::{Fault, Loss, Platter};

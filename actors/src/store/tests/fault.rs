@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::sync::mpsc;
 
-use protocol::NodeId;
-use protocol::durable::Durable;
-use protocol::state::dice::Dice;
+use tenure_protocol::NodeId;
+use tenure_protocol::durable::Durable;
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreThread};
 use super::platter::{Fault, Loss, Platter};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use protocol::{Incarnation, NodeId};
+use tenure_protocol::{Incarnation, NodeId};
 
 use super::super::journal_file::JournalFile;
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, has_damaged_log, journal, open_or_replace, tables};

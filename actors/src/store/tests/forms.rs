@@ -1,13 +1,13 @@
 //! Golden bytes of the log: the rows of the redb file and the records of the journal.
 
 use bytes::Bytes;
-use protocol::durable::{Ballot, Entry, Genesis, HardState, Payload, Persist};
-use protocol::forms::Forms;
-use protocol::state::State;
-use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
 use redb::{
     Database, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, StorageBackend as _, TableDefinition,
 };
+use tenure_protocol::durable::{Ballot, Entry, Genesis, HardState, Payload, Persist};
+use tenure_protocol::forms::Forms;
+use tenure_protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
+use tenure_state::State;
 
 use super::super::backup::Piece;
 use super::super::snapshots::SnapshotRow;

@@ -4,10 +4,10 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::durable::{Persist, Snapshot};
-use protocol::image::{CHUNK_BYTES, ImageWorkDone};
-use protocol::state::dice::Dice;
-use protocol::{Epoch, Index, LogId, NodeId};
+use tenure_protocol::durable::{Persist, Snapshot};
+use tenure_protocol::image::{CHUNK_BYTES, ImageWorkDone};
+use tenure_protocol::{Epoch, Index, LogId, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreHandle};
 use super::platter::{Loss, Platter};

@@ -1,9 +1,9 @@
 //! Tests of the journal: which commits it takes, when they are copied to the redb file, and how damage differs from an
 //! unfinished write.
 
-use protocol::durable::{Durable, HardState, Persist};
-use protocol::state::dice::Dice;
-use protocol::{Epoch, Index, NodeId};
+use tenure_protocol::durable::{Durable, HardState, Persist};
+use tenure_protocol::{Epoch, Index, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, journal};
 use super::image::saved;

@@ -1,9 +1,9 @@
 //! Tests that compare the data in a store with a simple model.
 
 use bytes::Bytes;
-use protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};
-use protocol::state::dice::Dice;
-use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
+use tenure_protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};
+use tenure_protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, MemoryStore, StoreChange, StoreError};
 use super::script::{Script, same};
@@ -85,12 +85,12 @@ fn an_entry_of_the_greatest_size_is_kept_and_a_greater_one_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
     let large = |index, len| Persist { append: vec![entry(index, len)], ..Persist::default() };
-    commit(&mut store, [large(1, protocol::wire::MAX_COMMAND)]).unwrap();
-    let error = commit(&mut store, [large(2, protocol::wire::MAX_ENCODED)]).unwrap_err();
+    commit(&mut store, [large(1, tenure_protocol::wire::MAX_COMMAND)]).unwrap();
+    let error = commit(&mut store, [large(2, tenure_protocol::wire::MAX_ENCODED)]).unwrap_err();
     assert!(matches!(error, StoreError::Record(_)), "{error}");
     drop(store);
     let found = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap().load().unwrap();
-    assert_eq!(found.entries, [entry(1, protocol::wire::MAX_COMMAND)]);
+    assert_eq!(found.entries, [entry(1, tenure_protocol::wire::MAX_COMMAND)]);
 }
 
 fn commit(store: &mut DiskStore, batches: impl IntoIterator<Item = Persist>) -> Result<bool, StoreError> {

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use protocol::durable::{Ballot, Genesis, Persist};
-use protocol::{ClusterId, Incarnation, NodeId};
+use tenure_protocol::durable::{Ballot, Genesis, Persist};
+use tenure_protocol::{ClusterId, Incarnation, NodeId};
 
 use super::super::note::NoteWritingStore;
 use super::super::{LogStore, MemoryStore, NoteFile, StoreChange, StoreError};

@@ -12,8 +12,8 @@ use std::mem;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::state::dice::Dice;
 use redb::{BackendError, StorageBackend};
+use tenure_state::dice::Dice;
 
 use super::super::journal;
 

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use protocol::durable::{Ballot, Entry, GENESIS, Genesis, Payload, Persist};
-use protocol::replica::{RecoveredIdentity, Unrecoverable};
-use protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
+use tenure_protocol::durable::{Ballot, Entry, GENESIS, Genesis, Payload, Persist};
+use tenure_protocol::replica::{RecoveredIdentity, Unrecoverable};
+use tenure_protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
 
 use super::super::locked_directory::LockedDirectory;
 use super::super::recovery::complete;

@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use protocol::durable::{Ballot, ConfState, Entry, GENESIS, Genesis, Payload, Persist};
-use protocol::state::dice::Dice;
-use protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
+use tenure_protocol::durable::{Ballot, ConfState, Entry, GENESIS, Genesis, Payload, Persist};
+use tenure_protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, Replaced, StoreChange, StoreError, open_or_replace};
 use super::image::saved;
@@ -147,7 +147,7 @@ fn found(folder: &Path, voters: &[NodeId], next: Option<&[NodeId]>) {
     spoil(&folder.join(FILE), [5; 64]);
 }
 
-fn reopen(folder: &Path, fresh: u64) -> (DiskStore, protocol::durable::Durable, Option<Replaced>) {
+fn reopen(folder: &Path, fresh: u64) -> (DiskStore, tenure_protocol::durable::Durable, Option<Replaced>) {
     open_or_replace(folder, 0, true, || NodeId(fresh)).unwrap()
 }
 

@@ -1,9 +1,9 @@
 //! Tests of files that have changed since they were written: the store returns an error, and never panics or reads
 //! other data.
 
-use protocol::NodeId;
-use protocol::durable::Durable;
-use protocol::state::dice::Dice;
+use tenure_protocol::NodeId;
+use tenure_protocol::durable::Durable;
+use tenure_state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreError};
 use super::platter::{Loss, Platter};

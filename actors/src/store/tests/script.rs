@@ -1,9 +1,9 @@
 //! Random changes for a store. They depend only on the seed.
 
 use bytes::Bytes;
-use protocol::durable::{Ballot, ConfState, Durable, Entry, Genesis, HardState, Payload, Persist, SnapMeta};
-use protocol::state::dice::Dice;
-use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
+use tenure_protocol::durable::{Ballot, ConfState, Durable, Entry, Genesis, HardState, Payload, Persist, SnapMeta};
+use tenure_protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
+use tenure_state::dice::Dice;
 
 use super::super::StoreChange;
 

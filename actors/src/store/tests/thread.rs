@@ -4,8 +4,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::durable::{Durable, Entry, Payload, Persist};
-use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
+use tenure_protocol::durable::{Durable, Entry, Payload, Persist};
+use tenure_protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreThread};
 

@@ -7,8 +7,8 @@
 
 use std::io::{self, ErrorKind};
 
-use protocol::TaskId;
-use protocol::erasure::TaskSet;
+use tenure_protocol::TaskId;
+use tenure_protocol::erasure::TaskSet;
 
 use super::HistoryStore;
 

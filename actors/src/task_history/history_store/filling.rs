@@ -22,7 +22,7 @@
 
 use std::io;
 
-use protocol::task_history::GapCause;
+use tenure_protocol::task_history::GapCause;
 
 use super::HistoryStore;
 use crate::task_history::segment::Segment;

@@ -20,9 +20,9 @@ mod filling;
 use std::io;
 use std::path::Path;
 
-use protocol::erasure::TaskSet;
-use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime};
+use tenure_protocol::erasure::TaskSet;
+use tenure_protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark, PastTask};
+use tenure_protocol::{ClusterId, ClusterTime};
 
 use super::HistorySettings;
 use super::class::HistoryClass;

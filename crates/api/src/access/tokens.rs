@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use protocol::access::Access;
-use protocol::state::TokenView;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::access::Access;
+use tenure_state::TokenView;
 
 use crate::endpoint::{Name, UnparsedBody};
 use crate::types::{Schema, millis};

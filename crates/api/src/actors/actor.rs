@@ -1,7 +1,7 @@
 //! The durable actor types, and the stored data of each actor: `/v1/actors`.
 
-use protocol::state::{ActorCounts, ActorKindView, ActorLine};
 use serde::{Deserialize, Serialize};
+use tenure_state::{ActorCounts, ActorKindView, ActorLine};
 
 use crate::endpoint::Name;
 use crate::pages::PageQuery;

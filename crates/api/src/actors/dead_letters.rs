@@ -1,6 +1,5 @@
 //! Messages for durable actors that were set aside: `/v1/dead-letters`.
 
-use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Name, UnparsedBody};
@@ -75,8 +74,8 @@ pub struct ChangedDeadLetters {
     pub count: u64,
 }
 
-impl From<state::DeadLetter> for DeadLetter {
-    fn from(state::DeadLetter { id, key, body, failure, .. }: state::DeadLetter) -> Self {
+impl From<tenure_state::DeadLetter> for DeadLetter {
+    fn from(tenure_state::DeadLetter { id, key, body, failure, .. }: tenure_state::DeadLetter) -> Self {
         Self { id: id.to_string(), key: key.to_string(), message: JsonText::stored(&body), failure: failure.into() }
     }
 }

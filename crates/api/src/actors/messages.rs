@@ -2,7 +2,6 @@
 //!
 //! [`Cluster::deliver`](crate::client::Cluster::deliver) sends them so that they can be repeated at another node.
 
-use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Name, UnparsedBody};
@@ -118,8 +117,8 @@ pub struct SentMessage {
     pub id: String,
 }
 
-impl From<state::TurnResult> for ActorReply {
-    fn from(result: state::TurnResult) -> Self {
+impl From<tenure_state::TurnResult> for ActorReply {
+    fn from(result: tenure_state::TurnResult) -> Self {
         let (outcome, reply, failure) = match result {
             Ok(reply) => (TurnOutcome::Replied, Some(JsonText::stored(&reply)), None),
             Err(failure) => (TurnOutcome::Failed, None, Some(failure.into())),
@@ -128,19 +127,19 @@ impl From<state::TurnResult> for ActorReply {
     }
 }
 
-impl From<state::ActorFailure> for ActorFailure {
-    fn from(failure: state::ActorFailure) -> Self {
+impl From<tenure_state::ActorFailure> for ActorFailure {
+    fn from(failure: tenure_state::ActorFailure) -> Self {
         let reason = match failure {
-            state::ActorFailure::UnreadableMessage(_) => ActorFailureReason::UnreadableMessage,
-            state::ActorFailure::UnreadableState(_) => ActorFailureReason::UnreadableState,
-            state::ActorFailure::Refused(_) => ActorFailureReason::Refused,
-            state::ActorFailure::KillsHosts => ActorFailureReason::KillsHosts,
-            state::ActorFailure::Removed => ActorFailureReason::Removed,
-            state::ActorFailure::Rejected { .. } => ActorFailureReason::Rejected,
+            tenure_state::ActorFailure::UnreadableMessage(_) => ActorFailureReason::UnreadableMessage,
+            tenure_state::ActorFailure::UnreadableState(_) => ActorFailureReason::UnreadableState,
+            tenure_state::ActorFailure::Refused(_) => ActorFailureReason::Refused,
+            tenure_state::ActorFailure::KillsHosts => ActorFailureReason::KillsHosts,
+            tenure_state::ActorFailure::Removed => ActorFailureReason::Removed,
+            tenure_state::ActorFailure::Rejected { .. } => ActorFailureReason::Rejected,
             _ => ActorFailureReason::Failed,
         };
         let rejection = match &failure {
-            state::ActorFailure::Rejected { reason, .. } => Some(JsonText::stored(reason)),
+            tenure_state::ActorFailure::Rejected { reason, .. } => Some(JsonText::stored(reason)),
             _ => None,
         };
         Self { reason, detail: failure.to_string(), rejection }

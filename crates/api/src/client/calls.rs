@@ -11,9 +11,9 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use protocol::state::RightId;
-use protocol::state::bounds::MAX_KEEP;
 use serde::de::DeserializeOwned;
+use tenure_state::RightId;
+use tenure_state::bounds::MAX_KEEP;
 
 use super::{Cluster, LONG_POLL, Request};
 use crate::actors::messages::FREE_KEY;
@@ -122,14 +122,14 @@ impl Cluster {
     ///
     /// See [`Cluster::send`].
     pub async fn holders(&self, right: &RightId) -> Result<Right<Document<Holder>>, Diagnostic> {
-        let page = |after_fence: Option<protocol::Fence>| {
+        let page = |after_fence: Option<tenure_protocol::Fence>| {
             let query = RightQuery { after_fence, waiters: after_fence.is_none(), ..Default::default() };
             self.call(rights::GET.rows(), right, &query)
         };
         let mut whole = page(None).await?;
         while whole.more {
             let Some(last) = whole.holders.last() else { break };
-            let next = page(Some(protocol::Fence(last.fence))).await?;
+            let next = page(Some(tenure_protocol::Fence(last.fence))).await?;
             if next.revision == whole.revision {
                 whole.holders.extend(next.holders);
                 whole.more = next.more;

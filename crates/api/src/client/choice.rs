@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use parking_lot::Mutex;
-use protocol::client::ClusterChoice;
+use tenure_protocol::client::ClusterChoice;
 
 /// The header with the id of the only cluster that may serve a request. A node that has a master responds with its
 /// own id in the same header.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderValue, Uri};
 use parking_lot::Mutex;
-use security::{FileStamp, HttpsClient, Keyring, Token};
+use tenure_security::{FileStamp, HttpsClient, Keyring, Token};
 
 use super::connector::{self, is_private};
 use super::trust::{self, Trust};

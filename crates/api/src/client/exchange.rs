@@ -167,7 +167,7 @@ impl Cluster {
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
         let is_without_token = !message.headers().contains_key(header::AUTHORIZATION);
         let named_cluster = message.headers().get(ONLY_CLUSTER).cloned();
-        let (uptime_at_request, connection) = (platform::uptime(), capture_connection(&mut message));
+        let (uptime_at_request, connection) = (tenure_platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
         let late_error = |limit: Duration| {
             // Once a connection exists, the request may have arrived.

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use protocol::backoff::Backoff;
+use tenure_protocol::backoff::Backoff;
 
 use super::exchange::{NodeFailure, Unreached};
 use super::idempotency::WriteIdentity;

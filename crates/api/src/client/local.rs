@@ -80,7 +80,7 @@ fn loopback(node: &str) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use security::Token;
+    use tenure_security::Token;
 
     use super::*;
     use crate::secret_files::tests::keyring;

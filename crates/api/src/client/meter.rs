@@ -32,14 +32,14 @@ impl TrafficMeter {
         let counted = counted.lock();
         // The kernel accepts megabytes before it has sent them, so bytes that the peer has not acknowledged do not
         // count.
-        Some(counted.bytes.saturating_sub(platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
+        Some(counted.bytes.saturating_sub(tenure_platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
     }
 
     /// Returns true if the connection is known to hold bytes that the peer has not acknowledged.
     pub(super) fn has_unacknowledged(&self) -> bool {
         let Some(counted) = self.0.upgrade() else { return false };
         let counted = counted.lock();
-        platform::system().unacknowledged(&counted.stream).is_some_and(|bytes| bytes > 0)
+        tenure_platform::system().unacknowledged(&counted.stream).is_some_and(|bytes| bytes > 0)
     }
 }
 

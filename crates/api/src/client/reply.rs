@@ -40,7 +40,7 @@ impl<A> Reply<A> {
     /// caller must count the lease from that moment. Earlier, failed tries do not shorten it.
     #[must_use]
     pub fn age(&self) -> Duration {
-        platform::uptime().saturating_sub(self.sent_at)
+        tenure_platform::uptime().saturating_sub(self.sent_at)
     }
 
     /// Parses the body as the response of the endpoint.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
-use security::{FileStamp, HttpsClient, Keyring, Rejection};
+use tenure_security::{FileStamp, HttpsClient, Keyring, Rejection};
 
 use crate::parse;
 

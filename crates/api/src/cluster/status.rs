@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
-use protocol::state::archive::ArchiveStats;
-use protocol::state::{Room, WorkerView};
-use protocol::{ClusterTime, NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{ClusterTime, NodeId, effects, replica};
+use tenure_state::archive::ArchiveStats;
+use tenure_state::{Room, WorkerView};
 
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::{Name, UnparsedBody};
@@ -604,8 +604,8 @@ impl ArchiveStatus {
     }
 }
 
-impl From<state::PrefixQuota> for PrefixQuota {
-    fn from(view: state::PrefixQuota) -> Self {
+impl From<tenure_state::PrefixQuota> for PrefixQuota {
+    fn from(view: tenure_state::PrefixQuota) -> Self {
         Self { prefix: view.prefix, quota_bytes: view.quota, taken_bytes: view.taken }
     }
 }
@@ -631,8 +631,8 @@ impl From<&WorkerView> for Member {
     }
 }
 
-impl From<state::Failing> for Failing {
-    fn from(failing: state::Failing) -> Self {
+impl From<tenure_state::Failing> for Failing {
+    fn from(failing: tenure_state::Failing) -> Self {
         Self { kind: failing.kind, since_ms: failing.since.0, last_failure: failing.why, for_ms: None }
     }
 }

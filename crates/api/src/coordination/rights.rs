@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use protocol::state::{Mode, RightId, RightLine};
-use protocol::{Fence, Revision, state};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{Fence, Revision};
+use tenure_state::{Mode, RightId, RightLine};
 
 pub use crate::endpoint::KINDS;
 use crate::endpoint::{Name, UnparsedBody, Upload};
@@ -512,8 +512,8 @@ pub struct Counter {
     pub revision: u64,
 }
 
-impl From<state::Holder> for Holder {
-    fn from(holder: state::Holder) -> Self {
+impl From<tenure_state::Holder> for Holder {
+    fn from(holder: tenure_state::Holder) -> Self {
         let (count, limit) = match holder.mode {
             Mode::Permits { count, limit } => (Some(count), Some(limit)),
             _ => (None, None),

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Name, UnparsedBody};
@@ -97,7 +96,7 @@ impl ClientProcess {
     /// Returns the calling process.
     #[must_use]
     pub fn own() -> Self {
-        Self { host: platform::host_name().unwrap_or_default(), pid: Some(std::process::id()) }
+        Self { host: tenure_platform::host_name().unwrap_or_default(), pid: Some(std::process::id()) }
     }
 }
 
@@ -108,8 +107,8 @@ impl fmt::Display for ClientProcess {
     }
 }
 
-impl From<state::ClientProcess> for ClientProcess {
-    fn from(state::ClientProcess { host, pid }: state::ClientProcess) -> Self {
+impl From<tenure_state::ClientProcess> for ClientProcess {
+    fn from(tenure_state::ClientProcess { host, pid }: tenure_state::ClientProcess) -> Self {
         Self { host, pid }
     }
 }

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use protocol::{Revision, state};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::Revision;
 
 use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
@@ -172,14 +172,14 @@ pub struct ShardSetRow {
     pub revoked: u32,
 }
 
-impl From<state::ShardGrant> for ShardGrant {
-    fn from(grant: state::ShardGrant) -> Self {
+impl From<tenure_state::ShardGrant> for ShardGrant {
+    fn from(grant: tenure_state::ShardGrant) -> Self {
         Self { shard: grant.shard, fence: grant.fence.0, is_revoked: grant.is_revoked }
     }
 }
 
-impl From<state::ShardMember> for ShardMember {
-    fn from(member: state::ShardMember) -> Self {
+impl From<tenure_state::ShardMember> for ShardMember {
+    fn from(member: tenure_state::ShardMember) -> Self {
         Self {
             session: member.session.to_string(),
             value: member.value.to_string(),
@@ -189,8 +189,8 @@ impl From<state::ShardMember> for ShardMember {
     }
 }
 
-impl From<state::SetLine> for ShardSetRow {
-    fn from(state::SetLine { name, count, members, held, revoked, .. }: state::SetLine) -> Self {
+impl From<tenure_state::SetLine> for ShardSetRow {
+    fn from(tenure_state::SetLine { name, count, members, held, revoked, .. }: tenure_state::SetLine) -> Self {
         Self { name: name.to_string(), count, members, held, revoked }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::fmt::Display;
 
-use protocol::state::{RightId, RightKind};
+use tenure_state::{RightId, RightKind};
 
 use crate::request::escape;
 

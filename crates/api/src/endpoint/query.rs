@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::str::FromStr;
 use std::time::Duration;
 
-use protocol::{Fence, Revision, TaskId};
+use tenure_protocol::{Fence, Revision, TaskId};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;

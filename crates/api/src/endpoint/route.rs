@@ -4,7 +4,7 @@
 //! UI. Each route names its `Audience`, and `admits` decides whether a request without a token may pass.
 
 use axum::http::Method;
-use protocol::state::RightKind;
+use tenure_state::RightKind;
 
 use super::path::{ALL_KINDS, KINDS};
 

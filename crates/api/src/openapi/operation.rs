@@ -10,10 +10,10 @@
 
 use std::time::Duration;
 
-use protocol::state::RightKind;
-use protocol::{Fence, Revision, TaskId};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
+use tenure_protocol::{Fence, Revision, TaskId};
+use tenure_state::RightKind;
 
 use crate::endpoint::{Route, UnparsedBody, Upload, word_of};
 use crate::request::RawResponse;

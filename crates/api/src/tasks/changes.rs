@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::state::TaskChanges;
 use serde::{Deserialize, Serialize};
+use tenure_state::TaskChanges;
 
 use super::policy::with_attempt_settings;
 use crate::diagnostic::{Code, Diagnostic};

@@ -193,7 +193,7 @@ pub struct ReplayedTask {
 impl RepeatedStep {
     /// Returns the step of these tasks.
     #[must_use]
-    pub fn new(name: String, tasks: &[protocol::TaskId]) -> Self {
+    pub fn new(name: String, tasks: &[tenure_protocol::TaskId]) -> Self {
         Self { name, tasks: tasks.iter().map(ToString::to_string).collect(), is_in_child: false }
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::state::{Delivery, Hook, PolicyChoices, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, When};
 use serde_json::value::RawValue;
+use tenure_protocol::TaskId;
+use tenure_state::{Delivery, Hook, PolicyChoices, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, When};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
@@ -60,7 +60,7 @@ impl NewTask {
 
     fn spec(&self) -> Result<TaskSpec, Diagnostic> {
         let payload = payload(self)?;
-        if payload.len() > protocol::wire::MAX_VALUE {
+        if payload.len() > tenure_protocol::wire::MAX_VALUE {
             return Err(too_large("the payload", payload.len()));
         }
         let mut spec = TaskSpec::new(&self.kind, payload);
@@ -140,6 +140,9 @@ fn is_absent_or_null(payload: &Option<Box<RawValue>>) -> bool {
 
 /// Returns the error for inputs that exceed the size of a value.
 pub fn too_large(what: &str, len: usize) -> Diagnostic {
-    Diagnostic::new(Code::TooLarge, format!("{what}: {len} bytes exceed the limit of {}", protocol::wire::MAX_VALUE))
-        .hint("store it elsewhere and pass a reference")
+    Diagnostic::new(
+        Code::TooLarge,
+        format!("{what}: {len} bytes exceed the limit of {}", tenure_protocol::wire::MAX_VALUE),
+    )
+    .hint("store it elsewhere and pass a reference")
 }

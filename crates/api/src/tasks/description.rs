@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{self, TaskDefinition, TaskDetails, When};
 use serde::{Deserialize, Serialize};
+use tenure_state::{TaskDefinition, TaskDetails, When};
 
 use crate::endpoint::Name;
 use crate::types::{Delivery, Encoding, Jitter, Schema, encoded, millis};
@@ -95,8 +95,8 @@ impl From<&TaskDefinition> for TaskOptions {
         let span_ms = |when: Option<When>| if let Some(When::In(span)) = when { Some(millis(span)) } else { None };
         Self {
             delivery: match spec.delivery {
-                state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,
-                state::Delivery::AtMostOnce => Delivery::AtMostOnce,
+                tenure_state::Delivery::AtLeastOnce => Delivery::AtLeastOnce,
+                tenure_state::Delivery::AtMostOnce => Delivery::AtMostOnce,
             },
             retries: policy.retries,
             backoff_ms: millis(policy.backoff),

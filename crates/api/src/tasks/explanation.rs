@@ -5,9 +5,9 @@
 //! and a worker with waiting parents accepts only a limited number of tasks of each level, so that lent slots go to
 //! children and not to further parents. The reason `depth` means that this limit is reached for the explained task.
 
-use protocol::state::TaskDetails;
-use protocol::state::bounds::MAX_DEATHS;
 use serde::{Deserialize, Serialize};
+use tenure_state::TaskDetails;
+use tenure_state::bounds::MAX_DEATHS;
 
 use crate::types::{Schema, TaskState, millis};
 

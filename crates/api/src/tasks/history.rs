@@ -3,8 +3,8 @@
 //! *Work*, as in `FoundWork`, means a task together with its replays: all tasks that stem from one submission with an
 //! idempotency key.
 
-use protocol::{TaskId, task_history};
 use serde::{Deserialize, Serialize};
+use tenure_protocol::{TaskId, task_history};
 
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::query::QueryParameter;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use protocol::state::{KindPause, KindView};
 use serde::{Deserialize, Serialize};
+use tenure_state::{KindPause, KindView};
 
 use crate::endpoint::Name;
 use crate::pages::PageQuery;

@@ -5,8 +5,8 @@
 use std::fmt::Display;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use protocol::Fence;
-use protocol::state::Parent;
+use tenure_protocol::Fence;
+use tenure_state::Parent;
 
 use crate::parse;
 
@@ -44,7 +44,7 @@ pub(crate) fn document(operation: &mut crate::openapi::OpenApiOperation<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
+    use tenure_protocol::TaskId;
 
     use super::*;
 

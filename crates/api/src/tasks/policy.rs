@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::state::{self, PolicyChoices};
 use serde::{Deserialize, Serialize};
+use tenure_state::PolicyChoices;
 
 use crate::diagnostic::{Code, Diagnostic};
 
@@ -70,19 +70,19 @@ impl AttemptSettings {
 
 impl Jitter {
     /// Converts a stored jitter for a response. Returns `None` for the default, `quarter`, which responses omit.
-    pub(crate) fn unless_standard(jitter: state::Jitter) -> Option<Self> {
+    pub(crate) fn unless_standard(jitter: tenure_state::Jitter) -> Option<Self> {
         match jitter {
-            state::Jitter::Full => Some(Self::Full),
-            state::Jitter::None => Some(Self::None),
+            tenure_state::Jitter::Full => Some(Self::Full),
+            tenure_state::Jitter::None => Some(Self::None),
             _ => None,
         }
     }
 
-    fn recorded(&self) -> Result<state::Jitter, Diagnostic> {
+    fn recorded(&self) -> Result<tenure_state::Jitter, Diagnostic> {
         match self {
-            Self::Quarter => Ok(state::Jitter::Quarter),
-            Self::Full => Ok(state::Jitter::Full),
-            Self::None => Ok(state::Jitter::None),
+            Self::Quarter => Ok(tenure_state::Jitter::Quarter),
+            Self::Full => Ok(tenure_state::Jitter::Full),
+            Self::None => Ok(tenure_state::Jitter::None),
             Self::Other(other) => {
                 let why = format!("unknown jitter `{}`", other.escape_debug());
                 Err(Diagnostic::new(Code::Invalid, why).hint("use `quarter`, `full` or `none`"))

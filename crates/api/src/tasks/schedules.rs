@@ -6,8 +6,8 @@ mod settings;
 
 use std::ffi::OsStr;
 
-use protocol::state::Skips;
 use serde::{Deserialize, Serialize};
+use tenure_state::Skips;
 
 pub use self::settings::{ConfigureSchedule, ScheduleSetting, ScheduleSettings};
 use super::hooks::Hook;

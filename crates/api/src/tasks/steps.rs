@@ -18,10 +18,10 @@
 
 use std::time::Duration;
 
-use protocol::ClusterTime;
-use protocol::state::{self, Calendar, StepOutcome, StepRecord, When};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenure_protocol::ClusterTime;
+use tenure_state::{Calendar, StepOutcome, StepRecord, When};
 
 use super::definition::date_with_offset;
 use crate::diagnostic::{Code, Diagnostic};
@@ -633,14 +633,14 @@ impl StepChildren {
 impl StepPause {
     /// Returns the pause of a task, if it has one.
     #[must_use]
-    pub fn of(task: &state::TaskDetails) -> Option<Self> {
+    pub fn of(task: &tenure_state::TaskDetails) -> Option<Self> {
         let pause = task.pause.as_deref()?;
         Some(Self { step: pause.step.clone(), why: pause.why.clone(), needs_resume: task.needs_resume })
     }
 }
 
-impl From<&state::UndoneStep> for UndoneStep {
-    fn from(undone: &state::UndoneStep) -> Self {
+impl From<&tenure_state::UndoneStep> for UndoneStep {
+    fn from(undone: &tenure_state::UndoneStep) -> Self {
         Self { task: undone.task.to_string(), step: undone.name.clone() }
     }
 }
@@ -657,13 +657,13 @@ impl NewStepWait {
     }
 }
 
-impl From<state::StepKind> for StepKind {
-    fn from(kind: state::StepKind) -> Self {
+impl From<tenure_state::StepKind> for StepKind {
+    fn from(kind: tenure_state::StepKind) -> Self {
         match kind {
-            state::StepKind::Run => Self::Run,
-            state::StepKind::Sleep => Self::Sleep,
-            state::StepKind::Signal => Self::Signal,
-            state::StepKind::Children => Self::Children,
+            tenure_state::StepKind::Run => Self::Run,
+            tenure_state::StepKind::Sleep => Self::Sleep,
+            tenure_state::StepKind::Signal => Self::Signal,
+            tenure_state::StepKind::Children => Self::Children,
             _ => Self::default(),
         }
     }

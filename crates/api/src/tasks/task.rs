@@ -8,8 +8,8 @@ mod submission;
 
 use std::time::Duration;
 
-use protocol::TaskId;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::TaskId;
 
 pub use self::cancellation::*;
 pub use self::events::*;

@@ -4,10 +4,10 @@
 //! finally submits a command that lists the hashes in its field `send`. These archives are unrelated to the archive of
 //! finished tasks.
 
-use protocol::access::EXEC;
-use protocol::state::UploadHash;
-use protocol::text::from_hex;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::access::EXEC;
+use tenure_protocol::text::from_hex;
+use tenure_state::UploadHash;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::endpoint::{Name, UnparsedBody, Upload};

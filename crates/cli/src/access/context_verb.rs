@@ -3,9 +3,9 @@
 //! A context stores the addresses and credentials of a cluster under a name, so that other commands need no flags for
 //! them.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::shell::contexts::{Contexts, SavedContext, path};
 use crate::shell::credentials::SecretArgs;

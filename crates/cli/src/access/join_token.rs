@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::access::join_tokens;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::{WantedJoinToken, millis};
+use tenure_api::access::join_tokens;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::{WantedJoinToken, millis};
 
 use crate::access::secret::protect_stdout;
 use crate::shell::exit::Exit;

@@ -7,8 +7,8 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use security::{Keyring, KeyringFiles, Secret};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_security::{Keyring, KeyringFiles, Secret};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use api::access::tokens;
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::{NewToken, Token, millis};
-use protocol::access::ClientRole;
 use serde_json::json;
+use tenure_api::access::tokens;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::{NewToken, Token, millis};
+use tenure_protocol::access::ClientRole;
 
 use crate::access::secret::protect_stdout;
 use crate::shell::credentials::SecretArgs;

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use api::actors::actor;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::Actor;
+use tenure_api::actors::actor;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::Actor;
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, json_in_a_line, or_dash};

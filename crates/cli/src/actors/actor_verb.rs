@@ -1,6 +1,6 @@
 //! `tenure actor`: the verbs for durable actors.
 
-use api::diagnostic::Diagnostic;
+use tenure_api::diagnostic::Diagnostic;
 
 use super::actor::{self, ActorArgs};
 use super::{dead_letters, lists, messages};

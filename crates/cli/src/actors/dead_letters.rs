@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use api::actors::dead_letters::{LIST, REMOVE, RETRY};
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Endpoint, Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::parse;
-use api::types::{ChangedDeadLetters, DeadLetter, WantedDeadLetters};
-use protocol::MessageId;
 use serde_json::json;
+use tenure_api::actors::dead_letters::{LIST, REMOVE, RETRY};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Endpoint, Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::parse;
+use tenure_api::types::{ChangedDeadLetters, DeadLetter, WantedDeadLetters};
+use tenure_protocol::MessageId;
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, json_in_a_line};

@@ -1,12 +1,12 @@
 //! `tenure actor ls`: the actor types and the singletons, or the actors of one type.
 
-use api::actors::{actor, singletons};
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::pages::PageQuery;
-use api::parse;
-use api::types::{ActorKind, ActorRow, Document, Singleton};
 use serde_json::json;
+use tenure_api::actors::{actor, singletons};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::pages::PageQuery;
+use tenure_api::parse;
+use tenure_api::types::{ActorKind, ActorRow, Document, Singleton};
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, or_dash};

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::actors::messages::{CALL, SEND};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{NewMessage, TurnOutcome, millis};
+use tenure_api::actors::messages::{CALL, SEND};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{NewMessage, TurnOutcome, millis};
 
 use super::actor::ActorArgs;
 use crate::shell::frame::CommandFrame;

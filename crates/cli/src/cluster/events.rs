@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, LONG_POLL};
-use api::cluster::events;
-use api::diagnostic::Diagnostic;
-use api::types::{ClusterEvent, ClusterEvents, Document, EventsQuery};
 use jiff::Timestamp;
 use serde_json::json;
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::cluster::events;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{ClusterEvent, ClusterEvents, Document, EventsQuery};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

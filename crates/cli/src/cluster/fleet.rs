@@ -11,12 +11,12 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::parse;
-use api::text::counted;
-use api::types::{Member, Part, Presence, Worker};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use protocol::sorting::OrderBy as _;
-use protocol::state::Resources;
+use tenure_api::parse;
+use tenure_api::text::counted;
+use tenure_api::types::{Member, Part, Presence, Worker};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_state::Resources;
 
 use crate::shell::output::{Format, Output};
 

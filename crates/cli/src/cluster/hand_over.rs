@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use api::cluster::roster::{self, HandOver, HandOverQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::text::counted;
+use tenure_api::cluster::roster::{self, HandOver, HandOverQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::text::counted;
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::progress_line::ProgressLine;

@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 
-use api::client::Reply;
-use api::types::{Member, Part, Presence};
 use jiff::fmt::rfc2822::DateTimeParser;
-use protocol::sorting::OrderBy as _;
+use tenure_api::client::Reply;
+use tenure_api::types::{Member, Part, Presence};
+use tenure_protocol::sorting::OrderBy as _;
 
 /// Returns the living nodes of the cluster. The nodes that store the log come first, because in a large cluster a
 /// command asks only the first few.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::cluster::problems;
-use api::diagnostic::Code;
-use api::types::{ClusterProblem, ClusterProblems, Document, ProblemCode, Severity};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::problems;
+use tenure_api::diagnostic::Code;
+use tenure_api::types::{ClusterProblem, ClusterProblems, Document, ProblemCode, Severity};
 
 use crate::shell::exit::Exit;
 use crate::shell::output::{Output, Paint};
@@ -21,7 +21,8 @@ pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
         Ok(found) => return found,
         Err(error) => error.message,
     };
-    api::types::from_json(&json!({ "unchecked": [format!("problems: {why}")] })).expect("all fields have defaults")
+    tenure_api::types::from_json(&json!({ "unchecked": [format!("problems: {why}")] }))
+        .expect("all fields have defaults")
 }
 
 /// Returns each problem with its hint, and the checks that were not completed.

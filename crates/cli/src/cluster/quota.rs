@@ -1,10 +1,10 @@
 //! `tenure quota`: shows or sets the limit on the memory that the replicated data may take, in total or for a prefix.
 
-use api::cluster::status;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::{NewQuota, PrefixQuota};
 use clap::builder::NonEmptyStringValueParser;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::{NewQuota, PrefixQuota};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

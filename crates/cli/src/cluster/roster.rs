@@ -6,11 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-use api::cluster::{roster, status};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse::duration_text;
-use api::types::{RemoveNodeQuery, Seat, TransferTarget, WaitsFor, Without};
 use serde::Serialize;
+use tenure_api::cluster::{roster, status};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse::duration_text;
+use tenure_api::types::{RemoveNodeQuery, Seat, TransferTarget, WaitsFor, Without};
 
 use crate::cluster::{hand_over, members};
 use crate::shell::exit::Exit;

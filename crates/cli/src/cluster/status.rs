@@ -6,12 +6,12 @@ mod watch;
 
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::{monitoring, roster, status};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse::duration_text;
-use api::types::{ClusterProblems, Document, Member, Part, Role, Secret, Status};
 use futures_util::future::select_ok;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::{monitoring, roster, status};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse::duration_text;
+use tenure_api::types::{ClusterProblems, Document, Member, Part, Role, Secret, Status};
 
 use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;

@@ -11,7 +11,7 @@ use nix::libc::STDIN_FILENO;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use platform::Linger;
+use tenure_platform::Linger;
 
 /// The descendants of a command that this process can find.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub(super) struct OrphanAdoption {
 impl OrphanAdoption {
     /// Asks the system to make each descendant that loses its parent a child of this process.
     pub(super) fn request() -> io::Result<Self> {
-        platform::system().adopt_orphans().map(|is_granted| Self { is_granted })
+        tenure_platform::system().adopt_orphans().map(|is_granted| Self { is_granted })
     }
 
     /// Returns the descendants of a command that leads its own process group.
@@ -111,14 +111,14 @@ impl Descendants {
                     _ => {}
                 }
             },
-            Self::Group(group) => platform::system().group_runs(group),
+            Self::Group(group) => tenure_platform::system().group_runs(group),
         }
     }
 
     /// Returns the processes or the group to which signals go.
     fn targets(self) -> Vec<Pid> {
         match self {
-            Self::Adopted => platform::system().children(),
+            Self::Adopted => tenure_platform::system().children(),
             Self::Group(group) => vec![group],
         }
     }
@@ -134,7 +134,7 @@ impl Descendants {
 /// Returns true if the stdin of a process is a pipe, and not the one that the command may have inherited from this
 /// process.
 fn is_filter(id: Pid) -> bool {
-    let input = |id| platform::system().pipe(id, STDIN_FILENO);
+    let input = |id| tenure_platform::system().pipe(id, STDIN_FILENO);
     input(id).is_some_and(|pipe| Some(pipe) != input(Pid::this()))
 }
 

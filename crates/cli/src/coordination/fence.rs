@@ -4,11 +4,11 @@
 use std::io::Read;
 use std::path::PathBuf;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::Fence;
-use sdk::coordination::fenced;
-use sdk::coordination::fenced::File;
 use serde_json::json;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::Fence;
+use tenure_sdk::coordination::fenced;
+use tenure_sdk::coordination::fenced::File;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -59,18 +59,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
-use platform::ProcessSession;
-use protocol::Nanos;
-use protocol::client::{GuardPolicy, SessionLoss, Validity};
-use sdk::os::open_files;
-use sdk::os::process_watch::WatchedSession;
 use tempfile::TempDir;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_platform::ProcessSession;
+use tenure_protocol::Nanos;
+use tenure_protocol::client::{GuardPolicy, SessionLoss, Validity};
+use tenure_sdk::os::open_files;
+use tenure_sdk::os::process_watch::WatchedSession;
 
 use super::descendants::{Descendants, OrphanAdoption};
 use super::sentinel::Sentinel;
@@ -147,7 +147,7 @@ impl GuardedCommand {
         // Listen on a socket, and run this program again as the guardian.
         let (name, _directory) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
-        let mut launcher = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
+        let mut launcher = tokio::process::Command::new(tenure_platform::system().own_program().map_err(failed)?);
         launcher.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
         // If this process has raised its limit of open files, the command gets the original limit.
         launcher.args(open_files::before().map(|files| format!("--files={files}")));
@@ -279,7 +279,7 @@ impl GuardedCommand {
 /// A shell does not count, because it runs a trap only after its foreground program has ended. Nor do the signals of a
 /// terminal, because programs such as `make` expect them to reach the whole process group.
 fn handles_for_children(command: Pid, signal: Signal) -> bool {
-    let system = platform::system();
+    let system = tenure_platform::system();
     !matches!(signal, Signal::SIGINT | Signal::SIGQUIT)
         && system.catches(command, signal)
         && system.program(command).is_some_and(|program| !is_shell(&program))
@@ -339,13 +339,13 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     }
 
     // Start the command, and tell the parent its process id.
-    args.files.into_iter().for_each(platform::lower_open_files);
+    args.files.into_iter().for_each(tenure_platform::lower_open_files);
     // The command of a shard has no stdin, which is therefore free for a pipe that reports a failed start.
     let (failure_reader, failure_writer) = is_shard.then(std::io::pipe).transpose().map_err(cannot_supervise)?.unzip();
     let mut to_parent = link.try_clone().map_err(cannot_supervise)?;
     // Start the command through another hidden subcommand of this program (`parent::VERB`), which makes the kernel kill
     // it if the guardian dies.
-    let child = Command::new(platform::system().own_program().map_err(cannot_supervise)?)
+    let child = Command::new(tenure_platform::system().own_program().map_err(cannot_supervise)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string()])
         .args(is_shard.then_some("--report-failure"))
@@ -426,7 +426,7 @@ struct CommandDeadline {
 impl CommandDeadline {
     /// Returns the time until the clock must be checked again. Fails if the lock expires within the policy's `margin`.
     fn time_until_check(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
-        let now = actors::now();
+        let now = tenure_actors::now();
         policy.step(Validity::Until(self.until), now).map(|next_check| next_check.since(now))
     }
 
@@ -478,7 +478,7 @@ fn wait_for_exit_code(command: Pid) -> u8 {
 /// directory.
 fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
     // Linux has abstract sockets, which need no file. `is_portable` is true if the fallback for other systems is used.
-    if !platform::is_portable() {
+    if !tenure_platform::is_portable() {
         return Ok((format!("tenure-guardian-{:032x}", rand::random::<u128>()).into(), None));
     }
     let directory = tempfile::Builder::new().prefix("tenure-").permissions(Permissions::from_mode(0o700)).tempdir()?;
@@ -488,7 +488,7 @@ fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
 fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
     match name.as_bytes() {
         [b'/', ..] => SocketAddr::from_pathname(name),
-        name => platform::system().abstract_address(name),
+        name => tenure_platform::system().abstract_address(name),
     }
 }
 

@@ -25,16 +25,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::client::{Cluster, LONG_POLL, Reply};
-use api::coordination::{rights, sessions};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{ClaimQuery, ClaimState, NewSession, OpenedSession, millis};
 use nix::sys::signal::Signal;
-use protocol::client::{GuardPolicy, Validity};
-use protocol::state::RightId;
-use protocol::{Nanos, NodeId, SessionId};
-use sdk::os::process_watch::{WatchedSession, be_watched};
+use tenure_api::client::{Cluster, LONG_POLL, Reply};
+use tenure_api::coordination::{rights, sessions};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{ClaimQuery, ClaimState, NewSession, OpenedSession, millis};
+use tenure_protocol::client::{GuardPolicy, Validity};
+use tenure_protocol::{Nanos, NodeId, SessionId};
+use tenure_sdk::os::process_watch::{WatchedSession, be_watched};
+use tenure_state::RightId;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -178,7 +178,7 @@ impl HeldSession {
         // `step` returns the time of the next check, or an error if the work must stop.
         let time_to_next_check =
             |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|next_check| next_check.since(now));
-        while let Ok(pause) = time_to_next_check(actors::now()) {
+        while let Ok(pause) = time_to_next_check(tenure_actors::now()) {
             tokio::time::sleep(pause).await;
         }
     }
@@ -187,7 +187,7 @@ impl HeldSession {
     pub(super) fn ends_within(&self, grace: Duration) -> bool {
         let sigterm_policy =
             GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
-        sigterm_policy.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
+        sigterm_policy.step(Validity::Until(*self.until.borrow()), tenure_actors::now()).is_err()
     }
 
     /// Returns true if the renewals have found that the session has ended.
@@ -304,7 +304,7 @@ pub(super) async fn watched(opened: &OpenedSession) -> Option<WatchedSession> {
 /// Returns the end of the lease in a response. It counts from the try that got the response, so time lost at a frozen
 /// node before that try does not shorten it.
 fn end_of_lease<A>(reply: &Reply<A>, valid_for_ms: u64) -> Nanos {
-    actors::now() + Duration::from_millis(valid_for_ms).saturating_sub(reply.age())
+    tenure_actors::now() + Duration::from_millis(valid_for_ms).saturating_sub(reply.age())
 }
 
 /// Renews a session until it ends, and publishes each new expiry in `until`.
@@ -330,7 +330,7 @@ async fn renew(
         let code = reply.as_ref().err().map(|error| error.code);
         is_denied.store(matches!(code, Some(Code::Unauthorized | Code::Forbidden)), Ordering::Relaxed);
         match reply.and_then(|reply| Ok(end_of_lease(&reply, reply.answer()?.valid_for_ms.unwrap_or_default()))) {
-            Ok(end) if purpose == SessionPurpose::Presence || *until.borrow() > actors::now() => {
+            Ok(end) if purpose == SessionPurpose::Presence || *until.borrow() > tenure_actors::now() => {
                 until.send_modify(|until| *until = (*until).max(end));
             }
             Err(error) if error.code != Code::NoSession => {

@@ -9,9 +9,9 @@ use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::Claim;
 use tempfile::NamedTempFile;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::Claim;
 
 use crate::coordination::guardian::Variable;
 

@@ -12,7 +12,7 @@
 use std::io::{self, PipeWriter};
 use std::process::Stdio;
 
-use sdk::os::process_watch::WatchedSession;
+use tenure_sdk::os::process_watch::WatchedSession;
 
 use crate::shell::exit::Exit;
 
@@ -28,7 +28,7 @@ impl Sentinel {
     /// Starts a sentinel. The session of `watched` is not considered dead while it lives.
     pub(crate) fn start(watched: Option<&mut WatchedSession>) -> io::Result<Self> {
         let (input, pipe) = io::pipe()?;
-        let mut command = tokio::process::Command::new(platform::system().own_program()?);
+        let mut command = tokio::process::Command::new(tenure_platform::system().own_program()?);
         let process = command.arg0("tenure").arg(VERB).stdin(input).stdout(Stdio::null()).process_group(0).spawn()?;
         if let Some((watched, id)) = watched.zip(process.id()) {
             // A node that does not get this message does not watch this process either.
@@ -46,6 +46,6 @@ impl Sentinel {
 /// Runs the sentinel.
 pub fn run() -> Exit {
     // It must outlive its parent, also if that is the command of a task, whose processes are killed together.
-    platform::ProcessSession::detach();
+    tenure_platform::ProcessSession::detach();
     io::copy(&mut io::stdin(), &mut io::sink()).map_or(Exit::FAILED, |_| Exit::OK)
 }

@@ -1,9 +1,9 @@
 //! `tenure session`: the sessions of clients, which own keys, locks and other primitives.
 
-use api::coordination::sessions;
-use api::diagnostic::Diagnostic;
-use api::types::{Session, SessionsQuery};
 use serde_json::json;
+use tenure_api::coordination::sessions;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Session, SessionsQuery};
 
 use crate::coordination::held_session::supervise;
 use crate::coordination::rights::under::Under;

@@ -11,12 +11,12 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
-use platform::files::{Draft, USUAL};
 use serde::{Deserialize, Serialize};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::files::{Draft, USUAL};
 
 /// The name and the addresses of a cluster on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +160,7 @@ fn directory() -> Option<PathBuf> {
 /// Returns the path in an environment variable, unless it is empty. `~` stands for the home directory.
 pub(crate) fn set(name: &str) -> Option<PathBuf> {
     let written = std::env::var_os(name).filter(|value| !value.is_empty())?;
-    Some(api::paths::expand_home(&written).unwrap_or_else(|_| written.into()))
+    Some(tenure_api::paths::expand_home(&written).unwrap_or_else(|_| written.into()))
 }
 
 fn unusable(path: &Path, why: &str) -> Diagnostic {

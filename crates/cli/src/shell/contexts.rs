@@ -15,11 +15,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use api::client::Credentials;
-use api::diagnostic::{Code, Diagnostic};
 use nix::unistd::geteuid;
-use platform::files::{Draft, PRIVATE, directory_of};
 use serde::{Deserialize, Serialize};
+use tenure_api::client::Credentials;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::files::{Draft, PRIVATE, directory_of};
 
 use crate::shell::context::set;
 use crate::shell::credentials;
@@ -77,7 +77,7 @@ impl Contexts {
                 .hint(format!("run `chmod 600 {}`, and replace the tokens", path.display())));
         }
         let bytes = fs::read(path).map_err(|error| unusable(&error.to_string()))?;
-        let text = String::from_utf8(api::parse::lines_of_file(&bytes).into_owned())
+        let text = String::from_utf8(tenure_api::parse::lines_of_file(&bytes).into_owned())
             .map_err(|_| unusable("it is not UTF-8 text"))?;
         toml::from_str(&text).map_err(|error: toml::de::Error| {
             // The message of the error may contain a value, and so a token.
@@ -178,7 +178,7 @@ const NO_FILE_ERRORS: [io::ErrorKind; 3] =
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use security::Token;
+    use tenure_security::Token;
 
     use super::*;
 

@@ -11,10 +11,10 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use api::client::Credentials;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use security::{Token, is_secret_text};
+use tenure_api::client::Credentials;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_security::{Token, is_secret_text};
 
 use crate::shell::context::set;
 
@@ -75,7 +75,7 @@ impl CredentialArgs {
     /// process, like `/dev/stdin` or a pipe.
     pub(crate) fn lasting_authority_file(&self) -> Option<PathBuf> {
         let file = std::path::absolute(self.authority_file()?).ok()?;
-        (file.is_file() && !platform::is_relative_to_process(&file)).then_some(file)
+        (file.is_file() && !tenure_platform::is_relative_to_process(&file)).then_some(file)
     }
 
     fn authority_file(&self) -> Option<PathBuf> {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use api::diagnostic::Code;
+use tenure_api::diagnostic::Code;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

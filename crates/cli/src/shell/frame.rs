@@ -7,9 +7,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::client::{Cluster, Credentials};
-use api::diagnostic::Diagnostic;
-use api::parse;
+use tenure_api::client::{Cluster, Credentials};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
 
 use crate::shell::context::Context;
 use crate::shell::contexts;

@@ -21,12 +21,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic, Tone};
-use api::escaping;
-use protocol::sorting::CollectTree as _;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use tenure_api::diagnostic::{Code, Diagnostic, Tone};
+use tenure_api::escaping;
+use tenure_protocol::sorting::CollectTree as _;
 
 use crate::shell::exit::Exit;
 use crate::shell::line_queue::LineQueue;
@@ -282,7 +282,7 @@ impl Output {
     fn with_common_fields(&self, value: impl Serialize) -> Value {
         let mut value = serde_json::to_value(value).expect("documents are plain data");
         if let Some(object) = value.as_object_mut() {
-            object.entry("schema").or_insert_with(|| Value::from(api::types::SCHEMA));
+            object.entry("schema").or_insert_with(|| Value::from(tenure_api::types::SCHEMA));
             if self.is_stale {
                 object.insert("stale".into(), true.into());
             }
@@ -465,7 +465,7 @@ fn replace_status() {
 fn stderr_line(text: &str) {
     replace_status();
     let begin = if HAS_UNFINISHED_LINE.swap(false, Ordering::Relaxed) { "\n" } else { "" };
-    let line = format!("{begin}{}\n", security::without_secrets(text));
+    let line = format!("{begin}{}\n", tenure_security::without_secrets(text));
     match STDERR_QUEUE.get() {
         Some(Some(queue)) => queue.push(line.into_bytes()),
         // If stderr is closed, there is no place to report that.

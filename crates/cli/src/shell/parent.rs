@@ -18,13 +18,13 @@ use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
 
 use crate::shell::exit::Exit;
 
 /// The hidden subcommand that wraps a command.
-pub const VERB: &str = sdk::handler::exec::WRAPPER;
+pub const VERB: &str = tenure_sdk::handler::exec::WRAPPER;
 
 /// `tenure with-parent PID -- CMD ARGS…`
 #[derive(Debug, clap::Args)]
@@ -51,7 +51,7 @@ pub struct Args {
 ///
 /// If the process `parent` is not the parent, or no longer, or if the kernel refuses.
 pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
-    platform::system()
+    tenure_platform::system()
         .die_with_parent()
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot tie this process to its parent: {error}")))?;
     // The parent may have ended before the request was made. This process then has another parent.
@@ -65,9 +65,9 @@ pub fn die_with(parent: i32) -> Result<(), Diagnostic> {
 pub fn run(args: Args) -> Result<Exit, Diagnostic> {
     die_with(args.parent)?;
     if args.detach {
-        platform::ProcessSession::detach();
+        tenure_platform::ProcessSession::detach();
     }
-    args.files.into_iter().for_each(platform::lower_open_files);
+    args.files.into_iter().for_each(tenure_platform::lower_open_files);
     let (program, rest) = args.command.split_first().expect("clap asks for at least one word");
     let mut command = Command::new(program);
     let mut report = None;

@@ -12,7 +12,7 @@
 use std::sync::LazyLock;
 
 use anstyle::{AnsiColor, Style};
-use api::escaping;
+use tenure_api::escaping;
 use unicode_width::UnicodeWidthStr as _;
 
 /// The meaning of a piece of text, which decides its colour.

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
+use tenure_api::diagnostic::Diagnostic;
 
 use crate::shell::output::Output;
 

@@ -6,9 +6,9 @@
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tenure_api::diagnostic::Diagnostic;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -97,7 +97,7 @@ pub fn hangup() -> Option<Signal> {
 /// control does so with SIGINT and SIGQUIT for programs in the background. A handler would undo that, also for the
 /// programs that this process starts.
 pub(crate) fn is_ignored(kind: SignalKind) -> bool {
-    kind.as_raw_value().try_into().is_ok_and(|signal| platform::system().ignores(signal))
+    kind.as_raw_value().try_into().is_ok_and(|signal| tenure_platform::system().ignores(signal))
 }
 
 /// Waits until the reader of a pipe that is our stdout has closed it, as `head` does when it has seen enough. Uses a

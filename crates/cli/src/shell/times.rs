@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::parse::duration_text;
 use jiff::Timestamp;
+use tenure_api::parse::duration_text;
 
 /// Returns a setting, such as a time limit, without rounding.
 pub(crate) fn exact(ms: u64) -> String {

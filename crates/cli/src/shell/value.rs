@@ -5,11 +5,11 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
-pub use api::text::quoted;
-use api::types::{Encoded, Encoding, coded, encoded};
-use protocol::wire::MAX_VALUE;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
+pub use tenure_api::text::quoted;
+use tenure_api::types::{Encoded, Encoding, coded, encoded};
+use tenure_protocol::wire::MAX_VALUE;
 
 use crate::shell::output::or_dash;
 

@@ -18,9 +18,9 @@ use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use api::paths;
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, ArgAction, Command};
+use tenure_api::paths;
 
 /// Makes a command and its subcommands more tolerant: the value of an argument may be a negative number, `~` in a path
 /// is expanded, and the blanks around values from the environment are removed.

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::types::{Task, TaskEventKind, TaskState};
 use jiff::Timestamp;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::types::{Task, TaskEventKind, TaskState};
 
 use crate::shell::times;
 
@@ -63,7 +63,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
-    use api::types::TaskEvent;
+    use tenure_api::types::TaskEvent;
 
     use super::*;
 

@@ -3,15 +3,15 @@
 //! For example, if `tenure run` is killed, its command should not keep running. So the client opens a session, and
 //! names it in the idempotency key of each task.
 //!
-//! [`sdk::tasks::attached`] is the nodes' side: they cancel the tasks when the session has ended.
+//! [`tenure_sdk::tasks::attached`] is the nodes' side: they cancel the tasks when the session has ended.
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::types::{NewTask, Task, TaskState};
-use protocol::state::bounds::MAX_TTL;
-use sdk::tasks::attached;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{NewTask, Task, TaskState};
+use tenure_sdk::tasks::attached;
+use tenure_state::bounds::MAX_TTL;
 use tokio::sync::Mutex;
 
 use crate::coordination::held_session::HeldSession;

@@ -1,8 +1,8 @@
 //! Warnings about outputs that are truncated ("cut").
 
-use api::escaping;
-use api::types::Task;
-use sdk::handler::exec::{self, Cut};
+use tenure_api::escaping;
+use tenure_api::types::Task;
+use tenure_sdk::handler::exec::{self, Cut};
 
 use crate::shell::output::Output;
 use crate::tasks::outputs::CommandOutput;

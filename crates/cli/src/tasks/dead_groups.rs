@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::dead_groups;
-use api::types::{DeadGroup, DeadGroupsQuery, TaskState};
-use protocol::sorting::OrderBy as _;
 use serde_json::json;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::dead_groups;
+use tenure_api::types::{DeadGroup, DeadGroupsQuery, TaskState};
+use tenure_protocol::sorting::OrderBy as _;
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, or_dash};

@@ -8,13 +8,13 @@
 
 use std::collections::BTreeSet;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::{dead_tasks, task};
-use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, Task, TaskState, WantedDeadTasks, millis};
-use protocol::TaskId;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::{dead_tasks, task};
+use tenure_api::types::{DroppedTasks, LeftOutTask, ReplayedTask, Task, TaskState, WantedDeadTasks, millis};
+use tenure_protocol::TaskId;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

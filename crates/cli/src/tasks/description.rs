@@ -1,12 +1,12 @@
 //! The input and the options of a task, as `tenure task get` and `ls` show them.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
-use api::tasks::description;
-use api::text::truncated;
-use api::types::{Document, Encoding, Task, TaskInput, TaskState};
-use sdk::handler::exec;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
+use tenure_api::tasks::description;
+use tenure_api::text::truncated;
+use tenure_api::types::{Document, Encoding, Task, TaskInput, TaskState};
+use tenure_sdk::handler::exec;
 
 use crate::shell::output::{Format, Output, Paint};
 use crate::shell::value::{cell, quoted};

@@ -8,11 +8,11 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse::duration_text;
-use api::tasks::kinds;
-use api::text::counted;
-use api::types::{Document, DrainQuery, DrainedNode};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse::duration_text;
+use tenure_api::tasks::kinds;
+use tenure_api::text::counted;
+use tenure_api::types::{Document, DrainQuery, DrainedNode};
 
 use crate::cluster::hand_over;
 use crate::shell::exit::Exit;

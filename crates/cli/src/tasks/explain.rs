@@ -1,8 +1,8 @@
 //! `tenure explain`: says why a task waits, and why it ran more than once.
 
-use api::diagnostic::Diagnostic;
-use api::tasks::task;
-use api::types::Explanation;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::task;
+use tenure_api::types::Explanation;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

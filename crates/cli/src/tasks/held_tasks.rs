@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Endpoint, UnparsedBody};
-use api::tasks::held_tasks;
-use api::types::{DecidedTasks, WantedHeldTasks};
-use protocol::TaskId;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Endpoint, UnparsedBody};
+use tenure_api::tasks::held_tasks;
+use tenure_api::types::{DecidedTasks, WantedHeldTasks};
+use tenure_protocol::TaskId;
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;

@@ -5,7 +5,7 @@
 //! An attempt is *handed back* if it is known to have ended before it started, for example because its worker returned
 //! it.
 
-use api::types::{ReleaseCause, Task, TaskEvent, TaskEventKind, TaskState};
+use tenure_api::types::{ReleaseCause, Task, TaskEvent, TaskEventKind, TaskState};
 
 use crate::shell::times;
 

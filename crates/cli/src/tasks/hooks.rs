@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{NewTask, millis};
 use clap::builder::NonEmptyStringValueParser;
-use protocol::sorting::CollectTree as _;
-use sdk::handler::exec::{self, ExecPayload};
-use sdk::handler::word::Word;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{NewTask, millis};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_sdk::handler::exec::{self, ExecPayload};
+use tenure_sdk::handler::word::Word;
 
 use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder, headings, real_folder};
 

@@ -1,10 +1,10 @@
 //! `tenure kind`: lists the task types, pauses and drains them.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::kinds;
-use api::types::{Kind, PageQuery};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::kinds;
+use tenure_api::types::{Kind, PageQuery};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

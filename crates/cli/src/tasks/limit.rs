@@ -1,10 +1,10 @@
 //! `tenure limit`: named limits on how many tasks run concurrently, and on how many start per period.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::limits;
-use api::types::{Limit, NewLimit, PageQuery};
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::limits;
+use tenure_api::types::{Limit, NewLimit, PageQuery};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

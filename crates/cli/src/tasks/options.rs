@@ -9,14 +9,14 @@ mod retries;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{Delivery, Encoding, NewTask, millis};
 use jiff::Timestamp;
-use protocol::UnixTime;
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{Resources, When};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{Delivery, Encoding, NewTask, millis};
+use tenure_protocol::UnixTime;
+use tenure_sdk::error::Error;
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::{Resources, When};
 
 pub(crate) use self::commands::{CommandOptions, command_task, folder, real_folder};
 use self::retries::RetryFlags;

@@ -6,16 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::tasks::history::{self, HistoryGap, PastTask, TaskHistory, TaskHistoryQuery};
-use api::text::truncated;
-use api::types::{Document, Schedule, TaskState};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use protocol::{TaskId, UnixTime};
 use serde_json::{Value, json};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::tasks::history::{self, HistoryGap, PastTask, TaskHistory, TaskHistoryQuery};
+use tenure_api::text::truncated;
+use tenure_api::types::{Document, Schedule, TaskState};
+use tenure_protocol::{TaskId, UnixTime};
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};

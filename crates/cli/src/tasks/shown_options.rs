@@ -1,8 +1,8 @@
 //! The options of a task or a schedule, as the command line shows them.
 
-use api::parse::{amount_text, memory_text};
-use api::types::{Jitter, Task, TaskOptions};
-use protocol::state::migration::attached_to;
+use tenure_api::parse::{amount_text, memory_text};
+use tenure_api::types::{Jitter, Task, TaskOptions};
+use tenure_state::migration::attached_to;
 
 use crate::shell::times;
 

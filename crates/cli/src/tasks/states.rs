@@ -1,6 +1,6 @@
 //! The words for the states of a task. People read `waiting` and `running` where JSON has `pending` and `assigned`.
 
-use api::types::TaskState;
+use tenure_api::types::TaskState;
 
 use crate::shell::output::{Output, Paint};
 

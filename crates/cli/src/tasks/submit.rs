@@ -14,17 +14,17 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::description::INPUT;
-use api::tasks::task::{CANCEL, GET, SUBMIT};
-use api::text::quoted;
-use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
-use protocol::TaskId;
-use sdk::handler::exec;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::description::INPUT;
+use tenure_api::tasks::task::{CANCEL, GET, SUBMIT};
+use tenure_api::text::quoted;
+use tenure_api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -255,7 +255,7 @@ fn has_piped_data() -> bool {
     let stdin = std::io::stdin();
     !stdin.is_terminal()
         && rustix::io::ioctl_fionread(stdin).is_ok_and(|bytes| bytes > 0)
-        && platform::system().has_own_stdin()
+        && tenure_platform::system().has_own_stdin()
 }
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
@@ -364,8 +364,8 @@ const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
-    use protocol::access::{self, Access, ClientRole, judge};
-    use protocol::state::{Operation, TaskSpec};
+    use tenure_protocol::access::{self, Access, ClientRole, judge};
+    use tenure_state::{Operation, TaskSpec};
 
     use super::*;
 

@@ -9,17 +9,19 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::LONG_POLL;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task;
-use api::text::counted;
-use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Step, Task, TaskInput, TaskQuery, TaskState, millis};
-use protocol::TaskId;
-use protocol::state::Resources;
-use sdk::handler::exec;
-use sdk::handler::exec::{Report, Usage, WaitGuard};
-use sdk::tasks::explanation::follower_hint;
+use tenure_api::client::LONG_POLL;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task;
+use tenure_api::text::counted;
+use tenure_api::types::{
+    Budget, Document, PurgeTasks, PurgedTasks, Step, Task, TaskInput, TaskQuery, TaskState, millis,
+};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::exec::{Report, Usage, WaitGuard};
+use tenure_sdk::tasks::explanation::follower_hint;
+use tenure_state::Resources;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -9,13 +9,13 @@ pub(super) mod since;
 
 use std::collections::BTreeMap;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::text::truncated;
-use api::types::{Document, Task, TaskState};
 use futures_util::future::try_join_all;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::text::truncated;
+use tenure_api::types::{Document, Task, TaskState};
 
 pub use self::filter::TaskFilterArgs;
 use self::origin::OriginArgs;

@@ -2,7 +2,7 @@
 
 pub mod cancel;
 
-use api::diagnostic::Diagnostic;
+use tenure_api::diagnostic::Diagnostic;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

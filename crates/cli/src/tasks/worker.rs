@@ -8,10 +8,10 @@ mod python;
 mod running;
 mod temporary_files;
 
-use api::diagnostic::Diagnostic;
-use api::tasks::workers;
-use api::types::{Document, PageQuery, Worker};
 use serde_json::json;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::workers;
+use tenure_api::types::{Document, PageQuery, Worker};
 
 use self::exec::ExecArgs;
 use self::python::PythonArgs;

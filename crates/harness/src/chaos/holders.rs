@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::state::{
+use tenure_protocol::version::Version;
+use tenure_protocol::{Fence, SessionId};
+use tenure_sdk::client::{Client, ClientInternals as _, unexpected};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::outside;
+use tenure_state::{
     Answer, ClientProcess, Host, Query, RightKind, SetId, SetLine, SetPurpose, SetRange, ShardQuery, ShardSet,
     TaskFilter, TaskRange, TaskStage, TaskState, WorkerView,
 };
-use protocol::version::Version;
-use protocol::{Fence, SessionId};
-use sdk::client::{Client, ClientInternals as _, unexpected};
-use sdk::error::Error;
-use sdk::tasks::outside;
 
 /// A process with one of its grants.
 #[derive(Clone, Debug, PartialEq, Eq)]

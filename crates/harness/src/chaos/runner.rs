@@ -19,9 +19,9 @@ mod inject;
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use platform::switches::Switch;
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::switches::Switch;
+use tenure_sdk::error::Error;
 
 use super::observer::Observer;
 use super::schedule::{Aim, Round, TTL_MAX, long_duration};

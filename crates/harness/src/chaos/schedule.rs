@@ -22,8 +22,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use protocol::state::Program;
-use protocol::{Profile, split_mix};
+use tenure_protocol::{Profile, split_mix};
+use tenure_state::Program;
 
 use super::{Chaos, Fault, Situation, names};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use platform::switches::Switches;
-use protocol::{Profile, Revision};
-use sdk::error::Error;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_platform::switches::Switches;
+use tenure_protocol::{Profile, Revision};
+use tenure_sdk::error::Error;
 
 use super::{Holder, Timeline};
 use crate::ProxyState;

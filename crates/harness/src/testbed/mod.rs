@@ -30,12 +30,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
-use platform::switches::Switches;
-use protocol::{Profile, Revision};
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::switches::Switches;
+use tenure_protocol::{Profile, Revision};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
 
 use self::copies::Sidecar;
 use self::supervisor::Supervision;

@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
 use std::mem::take;
 use std::path::Path;
 
-use protocol::text::abridged;
+use tenure_protocol::text::abridged;
 
 use crate::chaos::LOG_MARK;
 

@@ -30,9 +30,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
-use platform::switches::Switch;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::switches::Switch;
 
 use super::Testbed;
 use super::panics::{Finding, PanicSearch};

@@ -22,15 +22,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::types::{Status, TasksQuery};
-use cli::shell::output::{Output, ms};
-use protocol::state::TaskSpec;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::types::{Status, TasksQuery};
+use tenure_cli::shell::output::{Output, ms};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_state::TaskSpec;
 
 use super::figure::{Figure, Latencies, median_and_max};
 use super::load::Load;

@@ -14,9 +14,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::state::TaskSpec;
-use sdk::handler::exec::wrapped_by;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::handler::exec::wrapped_by;
+use tenure_state::TaskSpec;
 use tokio::process::Command;
 
 use super::figure::Figure;

@@ -18,12 +18,12 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::{Output, ms};
-use protocol::TaskId;
-use protocol::state::TaskState;
-use sdk::client::Client;
-use sdk::handler::exec::{Exec, KIND};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::{Output, ms};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::Client;
+use tenure_sdk::handler::exec::{Exec, KIND};
+use tenure_state::TaskState;
 
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;

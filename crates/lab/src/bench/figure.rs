@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use cli::shell::output::ms;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
+use tenure_cli::shell::output::ms;
 
 use super::target::{self, Target};
 

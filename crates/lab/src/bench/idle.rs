@@ -10,8 +10,8 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
-use cli::shell::output::{Output, ms};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::output::{Output, ms};
 
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
+use tenure_api::diagnostic::Diagnostic;
 
 use super::figure::Figure;
 use super::load::Load;

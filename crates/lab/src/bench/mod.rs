@@ -41,15 +41,15 @@ mod zookeeper;
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Format, Output, Paint};
-use cli::shell::signals::{Interrupts, interrupted};
 use figure::Figure;
 use rig::Rig;
 use serde_json::{Value, json};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Format, Output, Paint};
+use tenure_cli::shell::signals::{Interrupts, interrupted};
 
 /// Flags of `bench`.
 #[derive(Debug, clap::Args)]
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     if args.netns {
         return on_networks(args, frame).await;
     }
-    if platform::is_portable() {
+    if tenure_platform::is_portable() {
         frame.output.note("CPU time, memory and disk writes are measured only on Linux; their figures are NaN");
     }
     tokio::select! {

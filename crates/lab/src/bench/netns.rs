@@ -28,13 +28,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::Role;
-use cli::shell::exit::Exit;
-use cli::shell::output::{Output, ms};
-use cli::shell::signals::Interrupts;
-use harness::Network;
-use sdk::client::Client;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::Role;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::output::{Output, ms};
+use tenure_cli::shell::signals::Interrupts;
+use tenure_harness::Network;
+use tenure_sdk::client::Client;
 use tokio::task::JoinHandle;
 
 use super::figure::{Figure, median_and_max};

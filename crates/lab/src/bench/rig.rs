@@ -14,14 +14,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::Role;
-use harness::{Network, Processes, Settings};
-use protocol::Profile;
-use sdk::client::Client;
-use sdk::remote::ClientSettings;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::Role;
+use tenure_harness::{Network, Processes, Settings};
+use tenure_protocol::Profile;
+use tenure_sdk::client::Client;
+use tenure_sdk::remote::ClientSettings;
 
 use super::usage::ProcessUsage;
 

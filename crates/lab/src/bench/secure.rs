@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::access::secret;
-use cli::shell::output::Output;
-use harness::Network;
-use protocol::sorting::OrderBy as _;
 use tempfile::TempDir;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::access::secret;
+use tenure_cli::shell::output::Output;
+use tenure_harness::Network;
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::figure::{Figure, median};
 use super::rig::Rig;

@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::Output;
 use futures_util::future::join_all;
-use security::{Keyring, KeyringFiles, Seal};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::Output;
+use tenure_security::{Keyring, KeyringFiles, Seal};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -38,7 +38,7 @@ use super::{SLOTS_FEW, kv, secure};
 
 /// Measures all figures. Each round has a calm part and a disturbed one, each of this `length`.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    sdk::os::open_files::raise();
+    tenure_sdk::os::open_files::raise();
     let (_folder, secret) = secure::new_secret()?;
     let mut rig = Rig::with(SLOTS_FEW, Some(&secret), None).await?;
     let (nodes, first_epoch) = (rig.own()?.links(), epoch(&rig).await?);

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use protocol::state::TaskSpec;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_state::TaskSpec;
 
 use super::figure::Figure;
 use super::load::Load;

@@ -1,7 +1,7 @@
 //! CPU time, disk writes and memory of a cluster's processes, as the kernel counts them.
 
-use harness::Processes;
 use nix::unistd::Pid;
+use tenure_harness::Processes;
 
 use super::figure::Figure;
 
@@ -23,7 +23,8 @@ impl ProcessUsage {
 
     /// Returns the usage of one process. It is zero if the process has ended, and NaN if the system does not count it.
     pub(super) fn of(pid: u32) -> Self {
-        let (system, missing) = (platform::system(), if platform::is_portable() { f64::NAN } else { 0.0 });
+        let (system, missing) =
+            (tenure_platform::system(), if tenure_platform::is_portable() { f64::NAN } else { 0.0 });
         Self {
             cpu_us: system.processor_time(id(pid)).map_or(missing, |time| time.as_secs_f64() * 1e6),
             disk: system.written_bytes(id(pid)).map_or(missing, |bytes| bytes as f64),
@@ -63,12 +64,12 @@ impl Memory {
 
 /// Returns the memory of a process that is in RAM, in MiB. `None` if it has ended, or if the system does not tell.
 pub(super) fn resident_mib(pid: u32) -> Option<f64> {
-    platform::system().resident_bytes(id(pid)).map(mib)
+    tenure_platform::system().resident_bytes(id(pid)).map(mib)
 }
 
 /// Returns the same without the pages of files, such as the executable, which processes share.
 pub(super) fn own_mib(pid: u32) -> Option<f64> {
-    platform::system().anonymous_bytes(id(pid)).map(mib)
+    tenure_platform::system().anonymous_bytes(id(pid)).map(mib)
 }
 
 fn mib(bytes: u64) -> f64 {

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::diagnostic::Diagnostic;
-use api::types::{Status, TaskEventKind};
-use harness::Processes;
-use render::{FRAMES, golden};
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Status, TaskEventKind};
+use tenure_harness::Processes;
+use tenure_render::{FRAMES, golden};
 
 use super::faults::{DemoFault, Late};
 use super::job::{self, Result as FrameResult};

@@ -14,13 +14,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{TaskEvent, TaskEventKind, millis};
-use cli::shell::output::Paint;
-use harness::Processes;
-use render::FRAMES;
 use serde_json::{Value, json};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{TaskEvent, TaskEventKind, millis};
+use tenure_cli::shell::output::Paint;
+use tenure_harness::Processes;
+use tenure_render::FRAMES;
 use tokio::sync::watch;
 
 use super::job::{self, JobProgress};

@@ -11,12 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::types::{NewTask, NewTasks, Task, TaskEvent, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use render::{FRAMES, KIND, RenderedFrame, picture};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::types::{NewTask, NewTasks, Task, TaskEvent, TaskState};
+use tenure_render::{FRAMES, KIND, RenderedFrame, picture};
 use tokio::sync::{mpsc, watch};
 
 /// The tasks of all frames that were submitted so far.

@@ -29,23 +29,23 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::millis;
 use checks::DemoCheck;
-use cli::shell::context::Context;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame as CliFrame;
-use cli::shell::output::{Output, Paint};
-use cli::shell::signals::Interrupts;
 use faults::{DemoFault, Failover, FaultInjector, Late};
-use harness::{Processes, Settings};
 use job::{JobProgress, RenderJob};
 use node_poller::NodePoller;
-use protocol::sorting::CollectTree as _;
-use render::{FRAMES, picture};
 use screen::Screen;
 use serde_json::{Value, json};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::millis;
+use tenure_cli::shell::context::Context;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame as CliFrame;
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_cli::shell::signals::Interrupts;
+use tenure_harness::{Processes, Settings};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_render::{FRAMES, picture};
 use tokio::sync::{mpsc, watch as tokio_watch};
 
 use crate::process_table::table;
@@ -270,7 +270,7 @@ async fn send_all(submitted: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, Stri
     }
 }
 
-fn save_picture(folder: &Path, frames: &[Option<render::RenderedFrame>]) -> Result<PathBuf, Diagnostic> {
+fn save_picture(folder: &Path, frames: &[Option<tenure_render::RenderedFrame>]) -> Result<PathBuf, Diagnostic> {
     let path = folder.join("contact-sheet.png");
     std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, picture::contact_sheet(frames))).map_err(
         |error| {

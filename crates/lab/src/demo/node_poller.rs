@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::cluster::status;
-use api::types::{Role, Status};
-use harness::ask;
 use parking_lot::Mutex;
+use tenure_api::cluster::status;
+use tenure_api::types::{Role, Status};
+use tenure_harness::ask;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

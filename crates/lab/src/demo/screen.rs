@@ -9,9 +9,9 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use cli::shell::output::{Output, Paint};
 use indicatif::{ProgressBar, ProgressStyle};
-use render::FRAMES;
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_render::FRAMES;
 
 /// The output of the running demo on the terminal.
 #[derive(Debug)]

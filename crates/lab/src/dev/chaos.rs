@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use harness::Testbed;
-use harness::chaos::{self, Chaos, Fault};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::Testbed;
+use tenure_harness::chaos::{self, Chaos, Fault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum FaultName {

@@ -12,13 +12,13 @@ use std::io::{BufRead as _, Read as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::millis;
 use clap::ValueEnum as _;
-use cli::shell::output::Output;
-use harness::Testbed;
-use harness::chaos::{InjectedFault, Target as _};
 use serde_json::{Value, json};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::millis;
+use tenure_cli::shell::output::Output;
+use tenure_harness::Testbed;
+use tenure_harness::chaos::{InjectedFault, Target as _};
 use tokio::sync::mpsc;
 
 use super::chaos::{ChaosSettings, FaultName};
@@ -79,7 +79,7 @@ fn describe(fault: &InjectedFault) -> Value {
         |at: Instant| millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(at.elapsed()));
     json!({
         "fault": FaultName::of(fault.fault),
-        "nodes": harness::chaos::names(&fault.nodes).split(' ').collect::<Vec<_>>(),
+        "nodes": tenure_harness::chaos::names(&fault.nodes).split(' ').collect::<Vec<_>>(),
         "is_crash": fault.fault.is_crash(),
         "began_ms": unix_ms(fault.began),
         "undone_ms": fault.undone.map(unix_ms),
@@ -161,7 +161,7 @@ fn parse_chaos_settings(settings: &str) -> Result<ChaosSettings, String> {
     let (duration, seed) = words.next().zip(words.next()).ok_or("use `chaos DURATION SEED`, such as `chaos 30s 7`")?;
     let fault = |word| FaultName::from_str(word, false).map_err(|_| format!("{word:?} is not a fault"));
     Ok(ChaosSettings {
-        duration: api::parse::duration(duration)?,
+        duration: tenure_api::parse::duration(duration)?,
         seed: seed.parse().map_err(|_| format!("the seed {seed:?} is not a number"))?,
         faults: words.map(fault).collect::<Result<_, _>>()?,
     })
@@ -172,7 +172,7 @@ const LINE_MAX: u64 = 4096;
 
 #[cfg(test)]
 mod tests {
-    use protocol::split_mix;
+    use tenure_protocol::split_mix;
 
     use super::*;
 

@@ -27,19 +27,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Status, millis};
-use cli::shell::context::Context;
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Format, Output};
-use cli::shell::signals::Interrupts;
-use harness::chaos::Target as _;
-use harness::{Processes, Rules, Settings, Testbed};
-use protocol::Profile;
-use sdk::client::Client;
-use sdk::remote::ClientSettings;
 use serde_json::json;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Status, millis};
+use tenure_cli::shell::context::Context;
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Format, Output};
+use tenure_cli::shell::signals::Interrupts;
+use tenure_harness::chaos::Target as _;
+use tenure_harness::{Processes, Rules, Settings, Testbed};
+use tenure_protocol::Profile;
+use tenure_sdk::client::Client;
+use tenure_sdk::remote::ClientSettings;
 
 use self::chaos::{ChaosSettings, FaultName};
 use self::program::ProgramArgs;
@@ -88,7 +88,7 @@ pub struct Args {
     seed: Option<u64>,
     /// End `--chaos` after this time of faults, but not before every fault has occurred. The exit code is 1 if a copy
     /// of the command has crashed, has exited without a fault, or has failed to shut down [default: run until Ctrl-C]
-    #[arg(long, requires = "chaos", value_parser = api::parse::duration, value_name = "DURATION")]
+    #[arg(long, requires = "chaos", value_parser = tenure_api::parse::duration, value_name = "DURATION")]
     duration: Option<Duration>,
     /// Read faults from stdin, one per line, such as `kill n1` or `partition n1 | n2 n3`, and confirm each with a line
     /// of JSON

@@ -5,8 +5,8 @@
 
 use std::ffi::OsString;
 
-use api::diagnostic::Diagnostic;
-use harness::{Application, Testbed};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_harness::{Application, Testbed};
 
 /// The program and its connections.
 #[derive(Debug, clap::Args)]

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::cluster::status;
-use api::types::Master;
-use cli::shell::context::Context;
-use cli::shell::output::{Output, Paint};
 use futures_util::future::select_ok;
-use harness::chaos::{Event, Timeline};
 use serde_json::json;
+use tenure_api::cluster::status;
+use tenure_api::types::Master;
+use tenure_cli::shell::context::Context;
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_harness::chaos::{Event, Timeline};
 
 use super::LOOK_EVERY;
 
@@ -52,7 +52,10 @@ pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Cont
 /// Returns the master from the first node that knows one. Asks a few nodes concurrently, because one may be frozen.
 async fn master(nodes: &[SocketAddr]) -> Option<Master> {
     let ask = async |node: SocketAddr| {
-        harness::ask::<Master>(node, &status::MASTER.path(())).await.filter(|master| master.master_is_fresh).ok_or(())
+        tenure_harness::ask::<Master>(node, &status::MASTER.path(()))
+            .await
+            .filter(|master| master.master_is_fresh)
+            .ok_or(())
     };
     for some in nodes.chunks(ASKED_TOGETHER) {
         if let Ok((master, _)) = select_ok(some.iter().map(|node| Box::pin(ask(*node)))).await {

@@ -19,7 +19,7 @@
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, AccessRequest, ClientRole, Forbidden, Unnamed, judge};
-use crate::state::{
+use tenure_state::{
     ActorQuery, Answer, HeldQuery, JobQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView,
 };
 

@@ -4,7 +4,7 @@
 //! example by removing a job that has some, because only an operator could submit them again.
 
 use super::{Access, ClientRole, EXEC, Forbidden};
-use crate::state::{JobAction, JobSetting, JobSettings, JobView};
+use tenure_state::{JobAction, JobSetting, JobSettings, JobView};
 
 /// Returns true if the caller must read the job of this action, and pass it to [`judge_job`].
 #[must_use]

@@ -15,8 +15,8 @@
 //! description of a task that does not exist yet.
 
 use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
-use crate::state::migration::{attached_to, schedule_of};
-use crate::state::{
+use tenure_state::migration::{attached_to, schedule_of};
+use tenure_state::{
     ActorAction, ActorOperation, Add, ClientEnd, Condition, CounterOperation, HostReport, JobAction, JobRef,
     JobSetting, KeyOperation, Life, Operation, Options, PackedHook, PauseOperation, Put, RightOperation, RosterChange,
     ScheduleDefinition, ScheduleOperation, Submission, TaskDefinition, TaskLimits, TaskSpec, TokenOperation,

@@ -9,8 +9,8 @@
 //! prefix.
 
 use super::{AccessScope, ClientRole, Forbidden, Judge};
-use crate::state::migration::schedule_of;
-use crate::state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
+use tenure_state::migration::schedule_of;
+use tenure_state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
 
 impl Judge<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<(), Forbidden> {

@@ -1,8 +1,8 @@
 //! Requests, in one form for HTTP and for links.
 
 use crate::client::{CallWork, RequestBody};
-use crate::state::{OpenSession, Operation, Query};
 use crate::types::SessionId;
+use tenure_state::{OpenSession, Operation, Query};
 
 /// A request, in the form in which it is judged.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{Assembly, Bundle, BundleContents, FileName, FilePart, count_unreadable};
-use crate::state::State;
+use tenure_state::State;
 
 /// The files of the archive that have been read from a backup so far.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 //! the order of their bundle numbers.
 
 use super::{FileName, FilePart};
-use crate::state::Query;
+use tenure_state::Query;
 
 /// The position of a backup in the files of the archive.
 #[derive(Clone, Copy, Debug)]

@@ -34,8 +34,8 @@ use super::archive_disk::{ArchiveDisk, ArchiveSpace, DiskDemand, ReadError, part
 use super::file::{BundleContents, FILE_MAX, FrameTable};
 use super::{Bundle, Catalog, FileName, FilePart};
 use crate::sorting::OrderBy as _;
-use crate::state::CHUNK_BYTES;
 use crate::types::TaskId;
+use tenure_state::CHUNK_BYTES;
 
 /// The files of one node.
 pub(super) struct LocalCopies<S> {

@@ -1,4 +1,4 @@
-//! The files of the [archive](state::archive): how each node with the log writes, reads and repairs its copy.
+//! The files of the [archive](tenure_state::archive): how each node with the log writes, reads and repairs its copy.
 //!
 //! Finished tasks move from memory to files, in groups called *bundles*. The replicated *catalog* lists the bundles,
 //! and every node with the log keeps its own copy of their files.
@@ -44,7 +44,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-pub use state::archive::*;
+pub use tenure_state::archive::*;
 
 pub use self::archive_disk::{ArchiveDisk, ArchiveSpace, DiskDemand, MemoryDisk, ReadError};
 pub use self::archiver::{ArchiveHealth, Archiver};
@@ -53,8 +53,8 @@ pub use self::backup_cursor::BackupCursor;
 pub use self::file::{Assembly, BundleContents, count_unreadable};
 use crate::client::{Denied, Origin, Response};
 use crate::effects::Effects;
-use crate::state::Answer;
 use crate::types::NodeId;
+use tenure_state::Answer;
 
 /// A message about the archive. Each may be lost or repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{Assembly, BundleContents, FileName, FilePart, Frame, ReadError};
-use crate::state::dice::Dice;
 use crate::types::TaskId;
+use tenure_state::dice::Dice;
 
 const NAME: FileName = FileName { bundle: 7, digest: 0xfeed, tasks: 3 };
 

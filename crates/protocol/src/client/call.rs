@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::message::{Consistency, Denied};
 use crate::backoff::Backoff;
 use crate::split_mix;
-use crate::state::{Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
+use tenure_state::{Operation, Query};
 
 /// A call and its tries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

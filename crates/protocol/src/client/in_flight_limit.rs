@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::state::bounds::WINDOW;
+use tenure_state::bounds::WINDOW;
 
 /// The limit, and the response time on which it depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

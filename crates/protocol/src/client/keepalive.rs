@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::bounds::MAX_RENEWED;
 use crate::types::{Nanos, SessionId};
+use tenure_state::bounds::MAX_RENEWED;
 
 /// All sessions that are kept alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -54,9 +54,9 @@ use super::session::{ActiveSession, ClientSession};
 use super::timeouts::{AWAIT_TIMEOUT, WATCH_TIMEOUT};
 use crate::effects::{Effects, Event};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{WINDOW, check_operation, check_query};
-use crate::state::{Answer, Operation, Query, Refused};
 use crate::types::{Nanos, NodeId, SessionId};
+use tenure_state::bounds::{WINDOW, check_operation, check_query};
+use tenure_state::{Answer, Operation, Query, Refused};
 
 /// The client of one process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

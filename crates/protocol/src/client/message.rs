@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Answer, ClientProcess, OpenSession, Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
+use tenure_state::{Answer, ClientProcess, OpenSession, Operation, Query};
 
 /// Inputs of the client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -77,7 +77,7 @@ pub enum CallWork {
     KeepFor(ClientProcess, OpenSession),
     /// Renews a session once, for an application that keeps it alive itself. Completed with [`Answer::Renewed`].
     Renew(SessionId),
-    /// Does the same for several sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).
+    /// Does the same for several sessions, at most [`MAX_RENEWED`](tenure_state::bounds::MAX_RENEWED).
     RenewAll(Vec<SessionId>),
 }
 
@@ -132,7 +132,7 @@ pub enum RequestBody {
     },
     /// Renews sessions. Answered with [`Answer::Renewed`].
     Renew {
-        /// The sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).
+        /// The sessions, at most [`MAX_RENEWED`](tenure_state::bounds::MAX_RENEWED).
         sessions: Vec<SessionId>,
         /// The client's own session, if it is among them, and its first request without a response. The cluster may
         /// forget its responses to earlier requests.

@@ -10,7 +10,7 @@
 //! * A call is completed exactly once, at its timeout at the latest, unless the application forgets it.
 //! * "Certainly not done" is reported only if every try was certainly refused (D9 in `docs/internals/rules.md`).
 //! * A write moves to another session only if it was certainly not done in the first one (F9).
-//! * At most [`WINDOW`](crate::state::bounds::WINDOW) writes of a session are in flight, so that none is refused as
+//! * At most [`WINDOW`](tenure_state::bounds::WINDOW) writes of a session are in flight, so that none is refused as
 //!   busy (F9). The limit is lower while responses are slow (`in_flight_limit.rs`).
 
 mod call;

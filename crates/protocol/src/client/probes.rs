@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::message::{Consistency, RequestBody};
-use crate::state::Query;
 use crate::types::{Nanos, NodeId};
+use tenure_state::Query;
 
 /// The probes of a client. They are sent in rounds, and a node must respond before the next round.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -12,8 +12,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::state::bounds::WINDOW;
 use crate::types::{Nanos, Seq, SessionId};
+use tenure_state::bounds::WINDOW;
 
 /// The state of the client's session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -11,8 +11,8 @@
 //! * No message of a peer stops this node.
 
 use crate::effects::Role;
-use crate::state::MAX_VOTERS;
 use crate::types::{LogId, Nanos, NodeId};
+use tenure_state::MAX_VOTERS;
 
 use super::quorum::{self, VoteTally};
 use super::{Append, Consensus, Effect};

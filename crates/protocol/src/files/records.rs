@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use super::{FileId, FileKind, FileRef, Request};
 use crate::access::EXEC;
-use crate::state::{TaskDetails, TaskStage};
 use crate::{NodeId, TaskId};
+use tenure_state::{TaskDetails, TaskStage};
 
 /// The records that a linearizable read has found. A file without a record is not needed, because a task or an upload
 /// is recorded before its first file is created, and an id is never used again (O5 in `docs/internals/rules.md`).
@@ -78,7 +78,7 @@ impl FileRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::TaskSpec;
+    use tenure_state::TaskSpec;
 
     #[test]
     fn the_output_of_a_dead_task_may_be_evicted_while_it_is_retained_for_replay() {

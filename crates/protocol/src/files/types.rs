@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::PeerProcess;
-use crate::state::Upload;
 use crate::{Attempt, Incarnation, NodeId, TaskId};
+use tenure_state::Upload;
 
 /// The name of a file, shown as `t42-1.stdout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use crate::sorting::CollectTree as _;
-use crate::state::{Holding, ShardGrant};
 use crate::types::{Fence, Revision};
+use tenure_state::{Holding, ShardGrant};
 
 /// The grants that a member has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

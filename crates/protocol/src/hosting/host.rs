@@ -51,12 +51,12 @@ use litemap::LiteMap;
 use super::run::too_large;
 use super::{GrantEvent, Grants, HostInput, HostOrder};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
-use crate::state::{
+use crate::types::{Fence, Revision, SessionId};
+use tenure_state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
+use tenure_state::{
     ActorAction, ActorFailure, ActorOperation, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId, SetPurpose,
     ShardAction, ShardOperation, TurnResult, Verdicts,
 };
-use crate::types::{Fence, Revision, SessionId};
 
 /// The host. Its driver passes all waiting inputs to [`ActorHost::step`], and then takes all orders. It drops the host
 /// and all its work when the session ends, or when the host [has ended](ActorHost::has_ended).

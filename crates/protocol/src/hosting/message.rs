@@ -7,8 +7,8 @@
 //! The host's driver carries out each [`HostOrder`], and passes its result back as a [`HostInput`]. The module `host`
 //! explains batches, stamps and turns.
 
-use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult, Verdicts};
 use crate::types::{Fence, MessageId, Revision};
+use tenure_state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult, Verdicts};
 
 /// Inputs of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

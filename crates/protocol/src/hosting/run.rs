@@ -21,8 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_ACTOR_VALUE, MAX_TURN_BYTES, MAX_TURN_EFFECTS};
-use crate::state::{
+use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_TURN_BYTES, MAX_TURN_EFFECTS};
+use tenure_state::{
     ActorFailure, ActorMessage, ActorRetry, HostWork, MessageBatch, StateChange, TurnEffect, Turns, result_size,
 };
 

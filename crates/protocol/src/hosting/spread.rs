@@ -8,7 +8,7 @@
 //! node that runs too many gives one up, and joins its queue again at the end. This is only a preference: the state
 //! still ensures that a singleton has one holder.
 
-use crate::state::{ShardMember, ShardSet};
+use tenure_state::{ShardMember, ShardSet};
 
 /// Returns the index of the singleton that the node with this name should give up, if it should.
 ///
@@ -45,8 +45,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::state::{Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, State};
     use crate::types::{ClusterTime, Seq, SessionId};
+    use tenure_state::{Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, State};
 
     #[test]
     fn singletons_spread_evenly_in_few_moves() {
@@ -85,7 +85,7 @@ mod tests {
         let register = Command::Register { ttl: Duration::from_secs(60) };
         let sessions: Vec<SessionId> = (0..nodes)
             .map(|_| match state.apply(ClusterTime(0), &register, &mut Vec::new()) {
-                crate::state::Answer::Registered(session) => session,
+                tenure_state::Answer::Registered(session) => session,
                 other => panic!("no session: {other:?}"),
             })
             .collect();

@@ -20,8 +20,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Model, Timed};
-use crate::state::Expect;
 use crate::types::Revision;
+use tenure_state::Expect;
 
 /// The model of a key that has no value at the beginning.
 #[derive(Clone, Debug, Default)]

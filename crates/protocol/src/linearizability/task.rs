@@ -18,8 +18,8 @@
 use std::collections::BTreeMap;
 
 use super::Model;
-use crate::state::Delivery;
 use crate::types::Fence;
+use tenure_state::Delivery;
 
 /// The model of a task that is not submitted yet at the beginning.
 #[derive(Clone, Copy, Debug, Default)]

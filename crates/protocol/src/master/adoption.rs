@@ -22,8 +22,8 @@ use std::time::Duration;
 use super::machine::Master;
 use super::worker_state::WorkerState;
 use crate::profile::Profile;
-use crate::state::Command;
 use crate::types::{Nanos, TaskId};
+use tenure_state::Command;
 
 /// The time after an outage in which workers may return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -73,10 +73,10 @@ use crate::message::DATA_WINDOW;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
 use crate::sorting::CollectTree as _;
-use crate::state::migration;
-use crate::state::{Assigned, Begun, Delivery, FailureHistory, Host, LiveTask, ReleaseCause};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::LAST_WORDS;
+use tenure_state::migration;
+use tenure_state::{Assigned, Begun, Delivery, FailureHistory, Host, LiveTask, ReleaseCause};
 
 impl Master {
     /// Handles evidence that a process is dead. Its at-least-once attempts are taken back immediately and granted again
@@ -328,7 +328,7 @@ impl Master {
             // reported its result, it keeps its place in the ledger.
             let may_run = self.stopping.contains_key(&grant.fence)
                 && worker.ledger.stage(grant.fence) != Some(LedgerStage::Finishing);
-            if may_run && !state::mutants::is_on(state::mutants::Bug::GrantsWhileStopping) {
+            if may_run && !tenure_state::mutants::is_on(tenure_state::mutants::Bug::GrantsWhileStopping) {
                 worker.ledger.advance(grant.fence, LedgerStage::Stopping);
             } else {
                 worker.ledger.remove(LedgerKey::Attempt(grant.fence));
@@ -394,7 +394,7 @@ impl Master {
             // The worker had not heard of the task, so the task did not cause its death.
             self.take_back_unheard(task, fence);
         } else if record.spec.delivery == Delivery::AtLeastOnce
-            || state::mutants::is_on(state::mutants::Bug::EvidenceMovesAll)
+            || tenure_state::mutants::is_on(tenure_state::mutants::Bug::EvidenceMovesAll)
         {
             let cause = if self.is_spared(now, task) { ReleaseCause::NotHeld } else { ReleaseCause::Evidence };
             self.releases.insert((task, fence), cause);

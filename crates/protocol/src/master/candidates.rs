@@ -34,9 +34,9 @@ use super::live_tasks::{LiveTasks, SETTLED};
 use super::offer_index::{LoadRank, OfferGroup};
 use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
-use crate::state::{GpuOffer, GpuSet, Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
 use crate::waits::Unfit;
+use tenure_state::{GpuOffer, GpuSet, Requirements, Resources, WorkerOffer};
 
 /// The facts on which a placement is based.
 #[derive(Clone, Copy)]

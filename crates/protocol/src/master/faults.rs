@@ -36,8 +36,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::backoff::Backoff;
-use crate::state::{Failing, FailingScope, GpuSet, LiveTask, Requirements, Site};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
+use tenure_state::{Failing, FailingScope, GpuSet, LiveTask, Requirements, Site};
 
 /// The faults of all works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -352,7 +352,7 @@ fn key_of(requirements: &Requirements) -> WorkKey<'_> {
 fn key_of_task(task: &LiveTask) -> WorkKey<'_> {
     // The children of a step form a job, too, but are grouped like tasks without a job.
     let job = task.options.job().filter(|_| !task.options.is_child()).map(|job| job.id);
-    let tenant = task.options.tenant().or_else(|| crate::state::migration::labelled_tenant(&task.spec));
+    let tenant = task.options.tenant().or_else(|| tenure_state::migration::labelled_tenant(&task.spec));
     key(&task.spec.kind, job, task.options.submitter().unwrap_or_default(), tenant.unwrap_or_default())
 }
 

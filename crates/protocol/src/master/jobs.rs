@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::state::WaitingTasks;
 use crate::types::{JobId, TaskId};
+use tenure_state::WaitingTasks;
 
 /// The members of jobs about which a decision is in flight through the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -25,9 +25,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::ShareChange;
-use crate::state::{Depth, GpuSet, LiveTask, Requirements, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
+use tenure_state::{Depth, GpuSet, LiveTask, Requirements, Resources, Ticket};
 
 /// The entries of one worker, and their sums.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

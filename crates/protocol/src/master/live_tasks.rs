@@ -53,8 +53,8 @@ use super::faults::Faults;
 use super::jobs::{JobRoom, MembersInFlight};
 use super::resources::WaitingTask;
 use super::shortcuts;
-use crate::state::{Assigned, Depth, FailureHistory, LiveTask, Pauses, Requirements, ReturnedTasks, WaitingTasks};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
+use tenure_state::{Assigned, Depth, FailureHistory, LiveTask, Pauses, Requirements, ReturnedTasks, WaitingTasks};
 
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -56,14 +56,14 @@ use super::worker_table::WorkerTable;
 use crate::effects::{Effects, Event, LocalInput};
 use crate::profile::{Profile, stretch};
 use crate::replica;
-use crate::state::bounds::COMMAND_BYTES;
-use crate::state::{
-    Begun, ClusterChange, Command, GpuSet, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Site,
-    StoppingAttempt, Ticket, WaitingTasks,
-};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::wire::MAX_COMMAND;
 use crate::worker::ToMaster;
+use tenure_state::bounds::COMMAND_BYTES;
+use tenure_state::{
+    Begun, ClusterChange, Command, GpuSet, Host, MasterCommand, MasterView, Outcome, ReleaseCause, Site,
+    StoppingAttempt, Ticket, WaitingTasks,
+};
 
 /// The master of one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -14,10 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ClusterChange, Delivery, MasterView, PackedOptions, Refused, Requirements, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::waits::PendingTask;
 use crate::worker::{FromOutside, ToMaster};
+use tenure_state::{ClusterChange, Delivery, MasterView, PackedOptions, Refused, Requirements, Ticket, WaitingTasks};
 
 /// Inputs of the master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

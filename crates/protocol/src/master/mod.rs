@@ -86,10 +86,10 @@ use machine::Master;
 use crate::effects::{Effects, LocalInput};
 use crate::profile::Profile;
 use crate::replica;
-use crate::state::MasterView;
-use crate::state::bounds::MAX_NODES;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
 use crate::waits::{PendingTask, TaskWait};
+use tenure_state::MasterView;
+use tenure_state::bounds::MAX_NODES;
 
 /// The state machine that every node runs. It holds a `Master` while this node leads, and passes the inputs on to it.
 /// At all times, it tracks the links and the nodes that seem to be dead, because a new master needs them from its

@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::filter::Depths;
 use super::order::Amounts;
 use super::resources::SizeIndex;
-use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::NodeId;
+use tenure_state::{Requirements, Resources, WorkerOffer};
 
 /// The workers that may get tasks, including the full ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -30,9 +30,9 @@ use super::worker_state::SessionChange;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
-use crate::state::bounds::{MAX_TTL, check_offer};
-use crate::state::{FailingScope, WorkerOffer};
 use crate::types::{Nanos, NodeId};
+use tenure_state::bounds::{MAX_TTL, check_offer};
+use tenure_state::{FailingScope, WorkerOffer};
 
 impl Master {
     /// Decides to record the latest offer of a worker, unless its session has it and no other one is pending.

@@ -32,7 +32,7 @@
 //! * The highest priority goes first. Among equal priorities, the submitter with the smallest share goes first, then
 //!   the submitter that has waited longest for a turn. The same two rules choose among its tenants, and the oldest task
 //!   of that tenant goes first.
-//! * If the tasks have different priorities, one in [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) grants goes to the
+//! * If the tasks have different priorities, one in [`AGED_EVERY`](tenure_state::bounds::AGED_EVERY) grants goes to the
 //!   oldest task of all.
 //! * The oldest task is found by comparing the first tasks of a limited number of priorities. No step visits all tasks.
 //! * No task is returned twice.
@@ -48,9 +48,9 @@ pub(super) use self::shares::{Amounts, FairShares, ShareChange, TenantSums};
 use super::live_tasks::{LiveTasks, TaskClassRef, TaskRank, UnplaceableReason};
 use super::turns::{FairTurns, ShareLevel};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::PRIORITIES_MAX;
-use crate::state::{QueuePosition, Requirements, TaskQueue};
 use crate::types::TaskId;
+use tenure_state::bounds::PRIORITIES_MAX;
+use tenure_state::{QueuePosition, Requirements, TaskQueue};
 
 /// The ready tasks of one task class.
 #[derive(Clone, Copy)]

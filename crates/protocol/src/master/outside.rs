@@ -28,9 +28,9 @@ use super::worker_state::RelayNode;
 use crate::effects::Effects;
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
-use crate::state::LiveTask;
 use crate::types::{Incarnation, Nanos, NodeId};
 use crate::worker::{Address, FromOutside, ToMaster};
+use tenure_state::LiveTask;
 
 impl Master {
     /// Handles a message that the node `via` sends for an external worker.

@@ -40,7 +40,7 @@
 //! * The highest priority that any worker can take goes first. Among equal priorities, the submitter with the smallest
 //!   share goes first, with the oldest task of its tenant with the smallest share. Neither prefetching nor a grant at
 //!   submission is used when submitters or tenants compete for a slot.
-//! * One in [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) grants goes to the oldest task of all, regardless of its
+//! * One in [`AGED_EVERY`](tenure_state::bounds::AGED_EVERY) grants goes to the oldest task of all, regardless of its
 //!   priority, so that no task starves. A grant counts for this only if the ready tasks have different priorities.
 //! * If very many tenants of one submitter have tasks with equal requirements, the last two rules hold among the next
 //!   [`Requirements::TENANTS_VISITED`] tenants.
@@ -70,8 +70,8 @@ use super::order::{FairShares, PlacementOrder, ReadyTasks};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
 use super::turns::FairTurns;
 use super::worker_searches::WorkerSearches;
-use crate::state::{GpuSet, Requirements, Resources};
 use crate::types::{NodeId, SessionId, TaskId};
+use tenure_state::{GpuSet, Requirements, Resources};
 
 /// A task and the worker that gets it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -32,11 +32,11 @@ use super::worker_state::{RelayNode, SessionChange, WorkerReport};
 use crate::effects::{Effects, Event, LocalInput};
 use crate::message::Body;
 use crate::replica;
-use crate::state::bounds::check_offer;
-use crate::state::{Begun, NodeSession, Refused, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Nanos, NodeId, SessionId};
 use crate::version::Version;
 use crate::worker::Address;
+use tenure_state::bounds::check_offer;
+use tenure_state::{Begun, NodeSession, Refused, WorkerOffer};
 
 impl Master {
     /// Handles a new link to a node, and announces the master to it.

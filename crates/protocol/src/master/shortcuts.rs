@@ -11,8 +11,8 @@
 
 use super::ledger::LedgerStage;
 use super::machine::Master;
-use crate::state::{Command, Depth, MasterCommand, Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
+use tenure_state::{Command, Depth, MasterCommand, Outcome, PackedOptions, WaitingTasks};
 
 /// Returns true if the entry that records a task may also grant it.
 pub(crate) fn may_grant_early(options: Option<&PackedOptions>, has_plans: bool) -> bool {

@@ -20,8 +20,8 @@ use super::ledger::{LedgerEntry, LedgerKey, LedgerStage};
 use super::machine::Master;
 use super::message::ToWorker;
 use crate::effects::Effects;
-use crate::state::{Requirements, Resources, StoppingAttempt};
 use crate::types::{ClusterTime, Fence, NodeId, TaskId};
+use tenure_state::{Requirements, Resources, StoppingAttempt};
 
 impl Master {
     /// Handles an attempt that has lost its grant and may still run.

@@ -20,8 +20,8 @@
 use std::collections::BTreeMap;
 
 use super::offer_index::change_entry;
-use crate::state::Requirements;
-use crate::state::bounds::AGED_EVERY;
+use tenure_state::Requirements;
+use tenure_state::bounds::AGED_EVERY;
 
 /// The two levels at which slots are shared.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@
 
 use super::candidates::{Candidates, WorkerSearch};
 use super::live_tasks::TaskClassRef;
-use crate::state::Requirements;
+use tenure_state::Requirements;
 
 /// The searches of the task classes that a placement visits.
 pub(super) struct WorkerSearches<'a>(Vec<SearchEntry<'a>>);

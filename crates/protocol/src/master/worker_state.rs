@@ -12,9 +12,9 @@
 use std::collections::BTreeSet;
 
 use super::ledger::WorkerLedger;
-use crate::state::{NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId};
 use crate::worker::HeldGrant;
+use tenure_state::{NodeSession, Outside, Program, WorkerOffer};
 
 /// One worker as the master sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

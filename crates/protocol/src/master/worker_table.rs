@@ -33,8 +33,8 @@ use super::offer_index::{LoadRank, OfferEntry, OfferIndex};
 use super::order::TenantSums;
 use super::resources::{Earmarks, ResourceForecast, WaitingTask};
 use super::worker_state::WorkerState;
-use crate::state::{Pauses, Resources};
 use crate::types::{ClusterTime, NodeId, TaskId};
+use tenure_state::{Pauses, Resources};
 
 /// All workers that the master knows. It can be read like a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

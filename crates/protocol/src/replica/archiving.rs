@@ -40,8 +40,8 @@ use crate::client::Denied;
 use crate::effects::{Effects, Part};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
-use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
+use tenure_state::Command;
 
 /// The work for the archiver, and the reports of all archivers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -14,10 +14,10 @@ use bytes::Bytes;
 
 use super::too_new::TooNew;
 use crate::client::Origin;
-use crate::state::bounds::{COMMAND_BYTES, max_command};
-use crate::state::{Command, DueDates, MasterCommand};
 use crate::types::{NodeId, Seq, SessionId};
 use crate::wire::{self, WireError};
+use tenure_state::bounds::{COMMAND_BYTES, max_command};
+use tenure_state::{Command, DueDates, MasterCommand};
 
 /// A request that waits for a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -297,11 +297,11 @@ pub const WAITING_MAX: usize = 8 * 1024 * 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{
+    use crate::types::{ClaimId, Fence, Revision, Seq, SessionId};
+    use tenure_state::{
         Add, Begun, Claim, Condition, CounterOperation, Delete, Expect, KeyOperation, Mode, Operation, Put, RightId,
         RightKind, RightOperation, Ticket, Transaction,
     };
-    use crate::types::{ClaimId, Fence, Revision, Seq, SessionId};
 
     fn put(len: usize) -> Command {
         Command::Client {

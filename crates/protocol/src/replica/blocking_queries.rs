@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use super::batch::WaitingRequest;
 use crate::client::Origin;
-use crate::state::{Query, RightId, SetId};
 use crate::types::{ClaimId, JobId, MessageId, Nanos, NodeId, SessionId, TaskId};
+use tenure_state::{Query, RightId, SetId};
 
 /// All waiting queries, by subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -201,8 +201,8 @@ const CLAIMS_PER_QUERY: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Watch;
     use crate::types::Revision;
+    use tenure_state::Watch;
 
     #[test]
     fn a_key_concerns_the_watches_of_its_prefixes_and_no_others() {

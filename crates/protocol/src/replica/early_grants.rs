@@ -14,8 +14,8 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::master;
-use crate::state::{PackedOptions, Requirements, Submission, Ticket};
 use crate::types::{Nanos, Seq, SessionId};
+use tenure_state::{PackedOptions, Requirements, Submission, Ticket};
 
 /// Submitted tasks that may get an early grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn noted(early_grants: &mut EarlyGrants, count: usize) {
-        let tasks = &vec![crate::state::TaskSpec::new("job", ""); count];
+        let tasks = &vec![tenure_state::TaskSpec::new("job", ""); count];
         early_grants.note(SessionId(1), Seq(1), Submission { tasks, ..Submission::NONE });
     }
 

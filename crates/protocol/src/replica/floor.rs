@@ -24,9 +24,9 @@ use std::fmt::Display;
 
 use super::Replica;
 use crate::effects::Effects;
-use crate::state::{Command, Query};
 use crate::types::{NodeId, Revision};
 use crate::version::Version;
+use tenure_state::{Command, Query};
 
 impl Replica {
     /// Returns true if this node's state is below the floor. The cluster may be above it, if the node is behind.

@@ -16,11 +16,11 @@ use super::{AppliedEntry, ClockMessage, Departure, WrongClock};
 use crate::client::{Request, Response};
 use crate::history::{History, Span};
 use crate::master::WorkerRenewal;
-use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
 use crate::version::Version;
 use crate::waits::TaskWait;
 use crate::{archive, consensus, founding, image};
+use tenure_state::Command;
 
 /// Inputs of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

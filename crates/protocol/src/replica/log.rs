@@ -34,8 +34,8 @@ use crate::consensus;
 use crate::durable::{Entry, Payload};
 use crate::effects::{Effects, Event, LocalInput};
 use crate::master;
-use crate::state::{Answer, ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
+use tenure_state::{Answer, ClusterChange, Command, Operation};
 
 impl Replica {
     /// Hands the gathered commands to consensus, unless the next entry has to wait for one of these reasons:

@@ -13,9 +13,9 @@
 use super::Replica;
 use super::batch::WaitingRequest;
 use crate::effects::{Effects, LocalInput};
-use crate::state::{Answer, Refused};
 use crate::types::{Epoch, Nanos, NodeId};
 use crate::{consensus, master};
+use tenure_state::{Answer, Refused};
 
 use super::Input;
 

@@ -83,9 +83,9 @@ use crate::founding::{self, Founding};
 use crate::master;
 use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
-use crate::state::{Answer, Query, State, WorkerList};
 use crate::types::{ClusterId, Epoch, Index, Nanos, NodeId};
 use crate::version::Version;
+use tenure_state::{Answer, Query, State, WorkerList};
 
 use archiving::Archiving;
 use batch::{CommandBatch, Placed, Proposed, WaitingRequest};

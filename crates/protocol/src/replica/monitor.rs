@@ -20,8 +20,8 @@ use std::fmt;
 use crate::consensus::{EPOCH_MAX, Message};
 use crate::durable::Entry;
 use crate::effects::{Effects, Event};
-use crate::state::{ClusterChange, KeyEvent, LiveTask, RightChange};
 use crate::types::{Attempt, ClaimId, ClusterTime, Epoch, Fence, LogId, NodeId, Revision, SessionId, TaskId};
+use tenure_state::{ClusterChange, KeyEvent, LiveTask, RightChange};
 
 /// A promise that the monitor checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -21,8 +21,8 @@
 
 use std::ops::RangeInclusive;
 
-use crate::state::{LEAP, State};
 use crate::types::Epoch;
+use tenure_state::{LEAP, State};
 
 /// The wall clock at a recovery or a restoration.
 #[derive(Clone, Copy, Debug)]

@@ -20,8 +20,8 @@
 
 use crate::durable::{Ballot, ConfState, Durable, GENESIS, Genesis, HardState, Payload, SnapMeta, Snapshot};
 use crate::image::{ImageWork, ImageWorkDone};
-use crate::state::{State, Summary};
 use crate::types::{ClusterId, Epoch, Incarnation, Index, LogId, NodeId};
+use tenure_state::{State, Summary};
 
 use super::batch;
 use super::numbering::Numbering;

@@ -24,8 +24,8 @@ use crate::client::Denied;
 use crate::effects::{Effects, LocalInput};
 use crate::master::{self, Lease, WorkerRenewal};
 use crate::mutants::{Bug, is_on};
-use crate::state::{Answer, Command, State};
 use crate::types::{ClusterTime, Epoch, Index, Nanos, NodeId, SessionId};
+use tenure_state::{Answer, Command, State};
 
 /// The renewals that this node has accepted as the leader of the current epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

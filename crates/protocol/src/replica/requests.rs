@@ -32,12 +32,12 @@ use crate::effects::{Effects, LocalInput, Role};
 use crate::events::EventsAfter;
 use crate::master;
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::{MAX_RENEWED, check_parts, check_query};
-use crate::state::{
+use crate::types::{Nanos, NodeId, Seq, SessionId};
+use tenure_state::bounds::{MAX_RENEWED, check_parts, check_query};
+use tenure_state::{
     ActorAnswer, ActorQuery, Answer, ClaimState, ClientEnd, Command, JobAnswer, JobQuery, Operation, Query, Refused,
     ReplyState, ShardAnswer, ShardQuery, WorkerView,
 };
-use crate::types::{Nanos, NodeId, Seq, SessionId};
 
 /// A read that consensus has not confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

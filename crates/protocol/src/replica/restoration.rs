@@ -5,7 +5,7 @@
 
 use crate::consensus::{EPOCH_MAX, INDEX_MAX};
 use crate::durable::{Durable, SnapMeta};
-use crate::state::State;
+use tenure_state::State;
 
 use super::RecoveredIdentity;
 use super::numbering::Numbering;

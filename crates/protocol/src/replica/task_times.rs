@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use super::Replica;
 use crate::effects::Part;
-use crate::state::{ClusterChange, LiveTask, State, StateStats, TaskStage};
 use crate::types::{ClusterTime, TaskId};
+use tenure_state::{ClusterChange, LiveTask, State, StateStats, TaskStage};
 
 /// Numbers about the cluster and its tasks, read at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,8 +145,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::state::{Command, MasterCommand, Offer, Operation, Outcome, TaskSpec};
     use crate::types::{Attempt, Fence, Incarnation, NodeId, Seq, SessionId};
+    use tenure_state::{Command, MasterCommand, Offer, Operation, Outcome, TaskSpec};
 
     /// A state with a client and a worker, and the times that its master counts.
     struct Bench {

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::Replica;
-use crate::state::Outlook;
 use crate::types::Nanos;
+use tenure_state::Outlook;
 
 impl Replica {
     /// Returns the work that is due and the next timer. `None` unless this node is the master and has applied its

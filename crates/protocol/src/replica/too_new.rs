@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use crate::state::{About, Answer, Command, OpenSession, Operation, Refused};
 use crate::version::Version;
+use tenure_state::{About, Answer, Command, OpenSession, Operation, Refused};
 
 /// The reason why a write cannot enter the log at the cluster's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -5,9 +5,9 @@ use super::batch::WaitingRequest;
 use crate::client::Denied;
 use crate::effects::{Effects, LocalInput};
 use crate::master;
-use crate::state::Answer;
 use crate::types::TaskId;
 use crate::waits::TaskWait;
+use tenure_state::Answer;
 
 impl Replica {
     /// Passes the tasks to this node's master, with the facts that only the state has.

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use super::Replica;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Answer, Command, DueTicks, NextDate, TokenHash};
 use crate::types::{Epoch, Nanos, UnixTime};
+use tenure_state::{Answer, Command, DueTicks, NextDate, TokenHash};
 
 /// The progress of a node's work for schedules.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

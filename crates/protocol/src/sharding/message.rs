@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::ActorFailure;
 use crate::types::{Fence, NodeId};
+use tenure_state::ActorFailure;
 
 /// The address of a sender or a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

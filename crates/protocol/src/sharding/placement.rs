@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::message::Endpoint;
 use crate::sorting::OrderBy as _;
-use crate::state::{ShardSet, shard_of};
 use crate::types::{Fence, SessionId};
+use tenure_state::{ShardSet, shard_of};
 
 /// The holders of the shards of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 
 use crate::mutants::{Bug, is_on};
-use crate::state::{GpuSet, Resources};
 use crate::types::{Fence, SessionId};
+use tenure_state::{GpuSet, Resources};
 
 /// The part of a worker that one attempt may use. It is empty if the task names no resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -22,8 +22,8 @@ use std::time::Duration;
 use super::loans::Loans;
 use super::message::{HeldGrant, Loan};
 use crate::sorting::CollectTree as _;
-use crate::state::{Begun, Depth, Outcome};
 use crate::types::{Attempt, Fence, Nanos};
+use tenure_state::{Begun, Depth, Outcome};
 
 /// All attempts that this process has heard of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use super::message::Loan;
 use crate::mutants::{Bug, is_on};
-use crate::state::Depth;
 use crate::types::{Fence, Nanos};
+use tenure_state::Depth;
 
 /// The loans of the running attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -60,12 +60,12 @@ use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::GRACE;
 use crate::profile::shortened;
-use crate::state::{
+use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
+use crate::wire::MAX_VALUE;
+use tenure_state::{
     Begun, FailureCause, GpuSet, KeeperRoom, Nesting, Outcome, PackedOptions, Refused, Resources, WorkerOffer,
     check_result,
 };
-use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
-use crate::wire::MAX_VALUE;
 
 /// The state machine of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

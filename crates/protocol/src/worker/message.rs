@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::allocations::Allocation;
 use super::outside::{Address, OutsideInput};
 use crate::master::{Grant, ToWorker};
-use crate::state::{Begun, Options, Outcome, WorkerOffer};
 use crate::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use tenure_state::{Begun, Options, Outcome, WorkerOffer};
 
 /// Inputs of the worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -46,8 +46,8 @@ use crate::master::{Grant, ToWorker};
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::{Options, Program, Refused, WorkerOffer};
 use crate::types::{Fence, Incarnation, Nanos, NodeId, SessionId};
+use tenure_state::{Options, Program, Refused, WorkerOffer};
 
 /// The identity of an external worker while it is connected to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -31,8 +31,8 @@ use crate::effects::{Effects, Event};
 use crate::master::ToWorker;
 use crate::message::DATA_WINDOW;
 use crate::mutants::{Bug, is_on};
-use crate::state::Refused;
 use crate::types::{Fence, Nanos, NodeId, SessionId, TaskId};
+use tenure_state::Refused;
 
 /// The state machine of all workers of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -13,16 +13,16 @@ mod uploads;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::durable::{ConfState, SnapMeta};
-use protocol::erasure::Erasures;
-use protocol::replica::{RecoveredIdentity, SavedState};
-use protocol::state::bounds::Quota;
-use protocol::state::{
+use tenure_protocol::durable::{ConfState, SnapMeta};
+use tenure_protocol::erasure::Erasures;
+use tenure_protocol::replica::{RecoveredIdentity, SavedState};
+use tenure_protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
+use tenure_protocol::version::{Build, Version};
+use tenure_state::bounds::Quota;
+use tenure_state::{
     Answer, Command, ImageRestorer, Join, MasterCommand, NewJoinToken, Operation, Query, Refused, RosterChange, State,
     TokenHash, WorkerKey, WorkerOffer,
 };
-use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
-use protocol::version::{Build, Version};
 
 use crate::checks::hooks::details;
 use crate::checks::quotas::QuotaUse;

@@ -5,9 +5,9 @@
 //! * A crash is the only fault that peers notice immediately. They are not told of a pause or of a cut connection (D5).
 //! * After the faults have ended, no new one begins, and everything that was broken is repaired.
 
-use protocol::effects::LocalInput;
-use protocol::replica::RecoveredIdentity;
-use protocol::{ClusterId, NodeId, replica, worker};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::replica::RecoveredIdentity;
+use tenure_protocol::{ClusterId, NodeId, replica, worker};
 
 use crate::host::Part;
 use crate::options::{MS, SECOND};

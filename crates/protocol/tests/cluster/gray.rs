@@ -15,12 +15,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::effects::Event;
-use protocol::state::bounds::MAX_DEATHS;
-use protocol::state::dice::Dice;
-use protocol::state::{About, MasterCommand, OpenSession, Operation, TaskSpec};
-use protocol::{Fence, Profile, TaskId};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::effects::Event;
+use tenure_protocol::{Fence, Profile, TaskId};
+use tenure_state::bounds::MAX_DEATHS;
+use tenure_state::dice::Dice;
+use tenure_state::{About, MasterCommand, OpenSession, Operation, TaskSpec};
 
 use crate::calls::work::value;
 use crate::checks::check::Verdict;

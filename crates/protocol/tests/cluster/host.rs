@@ -9,19 +9,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::durable::{Durable, Entry, Persist, SnapMeta};
-use protocol::effects::{Effects, LocalInput};
-use protocol::gate::DiskGate;
-use protocol::image::{ImageWork, ImageWorkDone};
-use protocol::master::Mastership;
-use protocol::replica::{RecoveredIdentity, Remembered, Replica};
-use protocol::state::{Offer, Outcome, State, TaskEffect, WorkerOffer};
-use protocol::version::{Build, Version};
-use protocol::worker::{Loan, Workers};
-use protocol::{
+use tenure_protocol::durable::{Durable, Entry, Persist, SnapMeta};
+use tenure_protocol::effects::{Effects, LocalInput};
+use tenure_protocol::gate::DiskGate;
+use tenure_protocol::image::{ImageWork, ImageWorkDone};
+use tenure_protocol::master::Mastership;
+use tenure_protocol::replica::{RecoveredIdentity, Remembered, Replica};
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::worker::{Loan, Workers};
+use tenure_protocol::{
     Attempt, ClusterId, Fence, Incarnation, LogId, Nanos, NodeId, Profile, SessionId, TaskId, UnixTime, client,
     replica, worker,
 };
+use tenure_state::{Offer, Outcome, State, TaskEffect, WorkerOffer};
 
 use crate::calls::backlog::PARKED;
 use crate::calls::guards::Guards;
@@ -374,7 +374,7 @@ impl Host {
                 labels.insert("zone".to_owned(), (self.home % 2).to_string());
                 kinds.insert(PARKED[0].to_owned());
             }
-            kinds.extend(setup.has_commands.then(|| protocol::access::EXEC.to_owned()));
+            kinds.extend(setup.has_commands.then(|| tenure_protocol::access::EXEC.to_owned()));
             kinds.extend(setup.has_workflows.then(|| crate::workflows::KIND.to_owned()));
             let build = Build { speaks: self.speaks, release: "simulated".into() };
             labels.insert(Build::LABEL.to_owned(), build.to_label());

@@ -10,8 +10,8 @@
 //!
 //! * A generator of their own draws the loads. So seeds without a load have the run that their other settings give.
 
-use protocol::state::dice::Dice;
-use protocol::version::Version;
+use tenure_protocol::version::Version;
+use tenure_state::dice::Dice;
 
 use crate::checks::check::Verdict;
 use crate::options::{MS, Options, SECOND};

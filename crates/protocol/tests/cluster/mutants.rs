@@ -8,12 +8,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use protocol::mutants::Bug::*;
-use protocol::state::dice::Dice;
-use protocol::state::mutants::Bug::*;
-use protocol::state::{self, Command, ImageRestorer, Operation, TaskSpec};
-use protocol::version::Version;
-use protocol::{ClusterTime, Seq};
+use tenure_protocol::mutants::Bug::*;
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterTime, Seq};
+use tenure_state::dice::Dice;
+use tenure_state::mutants::Bug::*;
+use tenure_state::{Command, ImageRestorer, Operation, TaskSpec};
 
 use self::Bug::{Machine, State};
 use crate::options::{MS, Options, Replacement, SECOND};
@@ -25,14 +25,14 @@ use crate::{gray, histories};
 /// A deliberate bug in one of the two crates that the simulator runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    State(protocol::state::mutants::Bug),
-    Machine(protocol::mutants::Bug),
+    State(tenure_state::mutants::Bug),
+    Machine(tenure_protocol::mutants::Bug),
 }
 
 impl Bug {
     fn all() -> impl Iterator<Item = Self> {
-        let of_state = protocol::state::mutants::Bug::ALL.iter().copied().map(State);
-        of_state.chain(protocol::mutants::Bug::ALL.iter().copied().map(Machine))
+        let of_state = tenure_state::mutants::Bug::ALL.iter().copied().map(State);
+        of_state.chain(tenure_protocol::mutants::Bug::ALL.iter().copied().map(Machine))
     }
 }
 
@@ -47,8 +47,8 @@ impl std::fmt::Debug for Bug {
 
 /// Switches a bug on for this thread, and all others off.
 pub fn set(bug: Option<Bug>) {
-    protocol::state::mutants::set(if let Some(State(bug)) = bug { Some(bug) } else { None });
-    protocol::mutants::set(if let Some(Machine(bug)) = bug { Some(bug) } else { None });
+    tenure_state::mutants::set(if let Some(State(bug)) = bug { Some(bug) } else { None });
+    tenure_protocol::mutants::set(if let Some(Machine(bug)) = bug { Some(bug) } else { None });
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
 #[test]
 fn every_deliberate_bug_of_an_old_snapshot_is_found() {
     // An empty state has the first version.
-    let (mut old, mut changes) = (state::State::default(), Vec::new());
+    let (mut old, mut changes) = (tenure_state::State::default(), Vec::new());
     old.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(600) }, &mut changes);
     let (session, operation) = (old.revision().into(), Operation::Submit(vec![TaskSpec::new("quick", "input")]));
     old.apply(

@@ -7,8 +7,8 @@
 
 use std::collections::VecDeque;
 
-use protocol::NodeId;
-use protocol::message::Body;
+use tenure_protocol::NodeId;
+use tenure_protocol::message::Body;
 
 /// The links of a world.
 pub struct Net {

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload};
-use protocol::state::{Answer, Command, Operation, Put, State};
-use protocol::types::{ClusterId, ClusterTime, Epoch, Index, LogId, Seq};
-use protocol::version::Version;
-use protocol::{founding, wire};
+use tenure_protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload};
+use tenure_protocol::types::{ClusterId, ClusterTime, Epoch, Index, LogId, Seq};
+use tenure_protocol::version::Version;
+use tenure_protocol::{founding, wire};
+use tenure_state::{Answer, Command, Operation, Put, State};
 
 use crate::calls::work::value;
 use crate::host::Host;

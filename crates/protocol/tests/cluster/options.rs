@@ -5,9 +5,9 @@
 //!
 //! * All settings follow from the seed alone.
 
-use protocol::replica::Compaction;
-use protocol::state::dice::Dice;
-use protocol::version::Version;
+use tenure_protocol::replica::Compaction;
+use tenure_protocol::version::Version;
+use tenure_state::dice::Dice;
 
 use crate::files::FileLoad;
 use crate::hosting::ActorLoad;

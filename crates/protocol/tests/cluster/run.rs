@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use protocol::{NodeId, Profile, Revision};
+use tenure_protocol::{NodeId, Profile, Revision};
 
 use crate::checks::check::Verdict;
 use crate::host::Host;

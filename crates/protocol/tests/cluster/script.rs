@@ -17,16 +17,16 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::effects::LocalInput;
-use protocol::message::Body;
-use protocol::state::bounds::Quota;
-use protocol::state::{
-    self, About, AttemptReport, ClientEnd, Expect, OpenSession, Operation, Put, Query, RosterChange, StepAction,
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::message::Body;
+use tenure_protocol::types::TaskId;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Incarnation, Profile, founding, replica, worker};
+use tenure_state::bounds::Quota;
+use tenure_state::{
+    About, AttemptReport, ClientEnd, Expect, OpenSession, Operation, Put, Query, RosterChange, StepAction,
 };
-use protocol::types::TaskId;
-use protocol::version::Version;
-use protocol::{Incarnation, Profile, founding, replica, worker};
 
 pub use self::words::{Words, span};
 use crate::bare_state::BareState;
@@ -219,7 +219,7 @@ impl Stage {
             }
             "last-host" => all().iter().for_each(|name| self.world.make_last_host(self.host(name))),
             "order-drain" => {
-                let drain = state::PauseOperation::DrainWorker(self.world.hosts[self.host(words.plain[1])].id);
+                let drain = tenure_state::PauseOperation::DrainWorker(self.world.hosts[self.host(words.plain[1])].id);
                 self.call(&words, |_| CallWork::Write(Operation::Pause(drain)));
             }
             "leave" => {
@@ -301,7 +301,7 @@ impl Stage {
             }
             "lose" if words.plain == ["results"] => {
                 self.world.lose =
-                    |_, _, body| matches!(body, Body::ToMaster(protocol::worker::ToMaster::Finish { .. }));
+                    |_, _, body| matches!(body, Body::ToMaster(tenure_protocol::worker::ToMaster::Finish { .. }));
             }
             "lose" if words.plain == ["hellos"] => {
                 self.world.lose = |_, _, body| matches!(body, Body::ToMaster(worker::ToMaster::Hello { .. }));
@@ -310,7 +310,8 @@ impl Stage {
                 self.world.lose = |_, _, body| matches!(body, Body::Founding(founding::Message::Genesis(_)));
             }
             "lose" if words.plain == ["offers"] => {
-                self.world.lose = |_, _, body| matches!(body, Body::Archive(protocol::archive::Message::Offer(_)));
+                self.world.lose =
+                    |_, _, body| matches!(body, Body::Archive(tenure_protocol::archive::Message::Offer(_)));
             }
             "lose" if words.plain == ["nothing"] => self.world.lose = |_, _, _| false,
             "evidence" => {
@@ -353,15 +354,17 @@ impl Stage {
             }
             "release" => {
                 let tasks = [self.named(words.plain[1])].into();
-                self.call(&words, |_| CallWork::Write(Operation::DecideHeld(state::HeldVerdict::Release, tasks)));
+                self.call(&words, |_| {
+                    CallWork::Write(Operation::DecideHeld(tenure_state::HeldVerdict::Release, tasks))
+                });
             }
             "cancel" => {
                 let task = self.named(words.plain[1]);
                 self.call(&words, |_| CallWork::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
             "limit" => {
-                let limit = state::Limit { at_once: Some(words.number("at-once", 1) as u32), rate: None };
-                let set = state::LimitOperation::Set { name: words.plain[1].to_owned(), limit };
+                let limit = tenure_state::Limit { at_once: Some(words.number("at-once", 1) as u32), rate: None };
+                let set = tenure_state::LimitOperation::Set { name: words.plain[1].to_owned(), limit };
                 self.call(&words, |_| CallWork::Write(Operation::Limit(set)));
             }
             "signal" => {
@@ -396,7 +399,7 @@ impl Stage {
             "open" => {
                 let ttl = Duration::from_millis(words.number("ttl", 3_000));
                 let host = &self.world.hosts[self.host(words.plain[0])];
-                let run = state::Host { node: host.id, incarnation: Incarnation(host.run) };
+                let run = tenure_state::Host { node: host.id, incarnation: Incarnation(host.run) };
                 let about = About {
                     label: words.plain[1].to_owned(),
                     host: host.is_node.then_some(run),
@@ -417,7 +420,7 @@ impl Stage {
             }
             "watch" => {
                 let after = self.world.check.oracle.state.revision();
-                let watch = state::Watch { prefix: words.plain[1].to_owned(), after };
+                let watch = tenure_state::Watch { prefix: words.plain[1].to_owned(), after };
                 self.call(&words, |_| CallWork::Read(Query::Watch(watch), Consistency::Stale));
             }
             "wait" => {

@@ -7,13 +7,13 @@
 
 use std::net::SocketAddr;
 
-use protocol::durable::GENESIS;
-use protocol::effects::LocalInput;
-use protocol::link_plan::stall_limit;
-use protocol::message::Body;
-use protocol::replica::Replica;
-use protocol::worker::ToMaster;
-use protocol::{ClusterId, Incarnation, NodeId, replica, route};
+use tenure_protocol::durable::GENESIS;
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::link_plan::stall_limit;
+use tenure_protocol::message::Body;
+use tenure_protocol::replica::Replica;
+use tenure_protocol::worker::ToMaster;
+use tenure_protocol::{ClusterId, Incarnation, NodeId, replica, route};
 
 use crate::host::{Host, Part};
 use crate::options::{MS, SECOND};
@@ -196,8 +196,8 @@ impl World {
             self.tell(at, || format!("link to n{} up", peer + 1));
             let speaks = self.hosts[peer].speaks;
             if is_node && self.hosts[at].is_node && speaks < self.hosts[at].speaks {
-                let older = protocol::replica::Input::OlderPeer { node, speaks };
-                self.hand_on(at, Part::Gateway, protocol::effects::LocalInput::Replica(older));
+                let older = tenure_protocol::replica::Input::OlderPeer { node, speaks };
+                self.hand_on(at, Part::Gateway, tenure_protocol::effects::LocalInput::Replica(older));
             }
             for local in route::link_up(node, Incarnation(run), is_node) {
                 self.hand_on(at, Part::Gateway, local);

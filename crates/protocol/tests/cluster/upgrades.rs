@@ -6,7 +6,7 @@
 //! * The operator goes back to an older build only while another voter runs it (`docs/operating/upgrade.md`).
 //! * No node ever meets an entry of a version that its build does not speak: that would stop it (I0).
 
-use protocol::version::Version;
+use tenure_protocol::version::Version;
 
 use crate::options::MS;
 use crate::world::World;

@@ -28,14 +28,14 @@ mod stepping;
 
 use std::collections::BTreeMap;
 
-use protocol::effects::{Effects, Event, LocalInput, MasterAuthority, Role};
-use protocol::message::Body;
-use protocol::state::dice::Dice;
-use protocol::state::{Outcome, RightId};
-use protocol::{
+use tenure_protocol::effects::{Effects, Event, LocalInput, MasterAuthority, Role};
+use tenure_protocol::message::Body;
+use tenure_protocol::{
     Attempt, ClaimId, ClusterId, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, TaskId, client, master, replica,
     route, worker,
 };
+use tenure_state::dice::Dice;
+use tenure_state::{Outcome, RightId};
 
 pub(crate) use self::happening::Happening;
 use self::programs::{Program, ToProgram};

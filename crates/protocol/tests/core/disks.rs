@@ -1,10 +1,10 @@
 //! Clusters with slow disks: one, several or all of them. That is no reason for another leader (E8), a leader's own
 //! disk delays no write (R9a), and a leader that dies is replaced (E12).
 
-use protocol::consensus::Input;
-use protocol::effects::Role;
-use protocol::state::dice::Dice;
-use protocol::{Epoch, Incarnation, NodeId, Profile};
+use tenure_protocol::consensus::Input;
+use tenure_protocol::effects::Role;
+use tenure_protocol::{Epoch, Incarnation, NodeId, Profile};
+use tenure_state::dice::Dice;
 
 use crate::laws::Laws;
 use crate::swarm::seeds;

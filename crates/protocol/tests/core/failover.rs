@@ -1,7 +1,7 @@
 //! Elections after the leader is killed, with many draws of the timers (E11).
 
-use protocol::consensus::Input;
-use protocol::{Incarnation, NodeId, Profile};
+use tenure_protocol::consensus::Input;
+use tenure_protocol::{Incarnation, NodeId, Profile};
 
 use crate::world::{MS, World};
 

@@ -1,9 +1,9 @@
 //! Tests that a core becomes part of a cluster only by accepting a genesis (F1).
 
-use protocol::consensus::{Append, Config, Consensus, Effect, Input, Message};
-use protocol::durable::{Ballot, Durable, GENESIS, Genesis, HardState};
-use protocol::effects::Role;
-use protocol::{ClusterId, Epoch, Incarnation, Index, Nanos, NodeId, Profile};
+use tenure_protocol::consensus::{Append, Config, Consensus, Effect, Input, Message};
+use tenure_protocol::durable::{Ballot, Durable, GENESIS, Genesis, HardState};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{ClusterId, Epoch, Incarnation, Index, Nanos, NodeId, Profile};
 
 fn core(node: u64) -> Consensus {
     let config = Config { node: NodeId(node), profile: Profile::LAN, seed: 1 };

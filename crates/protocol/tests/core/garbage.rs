@@ -1,13 +1,13 @@
 //! Random messages from a broken or hostile peer. A core answers them, ignores them or stops with a reason, but never
 //! panics.
 
-use protocol::consensus::{
+use tenure_protocol::consensus::{
     Append, AppendReply, AppendVerdict, Config, Consensus, Input, Message, ReadMode, Snapshot, SnapshotReply,
 };
-use protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta};
-use protocol::effects::Role;
-use protocol::state::dice::Dice;
-use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+use tenure_protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+use tenure_state::dice::Dice;
 
 /// Returns `about` or a number near it in most cases, and sometimes an extreme one.
 fn number(dice: &mut Dice, about: u64) -> u64 {

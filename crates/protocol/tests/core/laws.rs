@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use protocol::consensus::ReadMode;
-use protocol::durable::{ConfState, Durable, Entry, HardState, Payload};
-use protocol::effects::Role;
-use protocol::{Epoch, Index, LogId, NodeId};
+use tenure_protocol::consensus::ReadMode;
+use tenure_protocol::durable::{ConfState, Durable, Entry, HardState, Payload};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{Epoch, Index, LogId, NodeId};
 
 use crate::world::{Seen, World};
 

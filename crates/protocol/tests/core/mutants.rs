@@ -4,7 +4,7 @@
 
 use std::panic;
 
-use protocol::consensus::mutants::{Bug, set};
+use tenure_protocol::consensus::mutants::{Bug, set};
 
 use crate::swarm::{Run, play};
 

@@ -29,9 +29,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::consensus::{Input, ReadMode, TargetConfig};
-use protocol::durable::{Entry, HardState, Payload};
-use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId, Profile};
+use tenure_protocol::consensus::{Input, ReadMode, TargetConfig};
+use tenure_protocol::durable::{Entry, HardState, Payload};
+use tenure_protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId, Profile};
 
 use crate::text::{self, Words};
 use crate::world::{MS, Seen, World};

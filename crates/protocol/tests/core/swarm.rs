@@ -7,11 +7,11 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use protocol::consensus::{Input, ReadMode, TargetConfig};
-use protocol::durable::ConfState;
-use protocol::effects::Role;
-use protocol::state::dice::Dice;
-use protocol::{Epoch, Incarnation, Index, NodeId, Profile};
+use tenure_protocol::consensus::{Input, ReadMode, TargetConfig};
+use tenure_protocol::durable::ConfState;
+use tenure_protocol::effects::Role;
+use tenure_protocol::{Epoch, Incarnation, Index, NodeId, Profile};
+use tenure_state::dice::Dice;
 
 use crate::laws::Laws;
 use crate::world::{MS, World};

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::consensus::{Append, AppendReply, AppendVerdict, Consensus, Drop, Message, Snapshot, SnapshotReply};
-use protocol::durable::{ConfState, Entry, Payload, Persist, SnapMeta};
-use protocol::effects::Role;
-use protocol::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
+use tenure_protocol::consensus::{
+    Append, AppendReply, AppendVerdict, Consensus, Drop, Message, Snapshot, SnapshotReply,
+};
+use tenure_protocol::durable::{ConfState, Entry, Payload, Persist, SnapMeta};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 
 use crate::script::{PROMISE, span};
 use crate::world::Seen;

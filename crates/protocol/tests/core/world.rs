@@ -9,12 +9,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use protocol::consensus::mutants::{Bug, is_on};
-use protocol::consensus::{Config, Consensus, Effect, HandOverCause, Input, Message};
-use protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
-use protocol::effects::{MasterAuthority, Role};
-use protocol::state::dice::Dice;
-use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+use tenure_protocol::consensus::mutants::{Bug, is_on};
+use tenure_protocol::consensus::{Config, Consensus, Effect, HandOverCause, Input, Message};
+use tenure_protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
+use tenure_protocol::effects::{MasterAuthority, Role};
+use tenure_protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+use tenure_state::dice::Dice;
 
 use crate::queue::Queue;
 
@@ -115,7 +115,7 @@ pub enum Seen {
     /// See [`Effect::Accepted`].
     Accepted(u64, LogId),
     /// See [`Effect::Dropped`].
-    Dropped(u64, protocol::consensus::Drop),
+    Dropped(u64, tenure_protocol::consensus::Drop),
     /// See [`Effect::Role`].
     Role(Role, Epoch, Option<NodeId>),
     /// See [`Effect::Authority`].

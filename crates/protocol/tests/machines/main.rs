@@ -18,7 +18,7 @@ mod world;
 use std::env;
 use std::panic;
 
-use protocol::NodeId;
+use tenure_protocol::NodeId;
 use world::{Culprit, World};
 
 /// Runs one seed: first client calls with faults, then without faults until everything is done.
@@ -72,7 +72,7 @@ fn a_task_that_kills_its_workers_fails_alone() {
 #[cfg(feature = "mutants")]
 #[test]
 fn every_deliberate_bug_of_placement_is_found() {
-    use protocol::mutants::{Bug, set};
+    use tenure_protocol::mutants::{Bug, set};
     for (bug, culprit) in
         [(Bug::RetriesWhereItFailed, Culprit::Node(NodeId(2))), (Bug::SuspectsRunTogether, Culprit::Tasks)]
     {

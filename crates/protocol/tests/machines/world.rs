@@ -14,21 +14,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{
+use tenure_protocol::client::{
     self, CallError, CallWork, Client, Consistency, Denied, Origin, Request, RequestBody, Response,
 };
-use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
-use protocol::master::{self, Mastership};
-use protocol::message::Body;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
+use tenure_protocol::master::{self, Mastership};
+use tenure_protocol::message::Body;
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::worker::{self, Worker};
+use tenure_protocol::{
+    Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId,
+};
+use tenure_protocol::{replica, route};
+use tenure_state::dice::Dice;
+use tenure_state::{
     Answer, ClusterChange, Command, Delivery, Operation, Outcome, Put, Query, State, Submitted, TaskSpec, TaskState,
     Ticket, WorkerOffer,
 };
-use protocol::version::{Build, Version};
-use protocol::worker::{self, Worker};
-use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId};
-use protocol::{replica, route};
 
 use crate::queue::Queue;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::*;
-use protocol::effects::{Effects, Event, OutgoingMessage};
-use protocol::message::Body;
-use protocol::profile::shortened;
-use protocol::state::bounds::WINDOW;
-use protocol::state::{About, Answer, ClientEnd, OpenSession, Operation, Query, Refused};
-use protocol::types::{Epoch, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
+use tenure_protocol::client::*;
+use tenure_protocol::effects::{Effects, Event, OutgoingMessage};
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::shortened;
+use tenure_protocol::types::{Epoch, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
+use tenure_state::bounds::WINDOW;
+use tenure_state::{About, Answer, ClientEnd, OpenSession, Operation, Query, Refused};
 
 const OWN: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -672,7 +672,7 @@ fn sessions_that_are_due_soon_are_renewed_in_one_request() {
 #[test]
 fn many_sessions_are_renewed_in_requests_of_a_bounded_size() {
     let mut bench = Bench::with_session();
-    let count = protocol::state::bounds::MAX_RENEWED as u64 + 1;
+    let count = tenure_state::bounds::MAX_RENEWED as u64 + 1;
     for i in 0..count {
         bench.open(2 + i, 100 + i, 6 * SECOND);
     }

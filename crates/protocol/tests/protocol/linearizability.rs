@@ -1,9 +1,9 @@
 //! Tests of the checker of linearizability, and of its models.
 
-use protocol::linearizability::*;
-use protocol::state::dice::Dice;
-use protocol::state::{Delivery, Expect};
-use protocol::types::{ClaimId, Fence, Revision};
+use tenure_protocol::linearizability::*;
+use tenure_protocol::types::{ClaimId, Fence, Revision};
+use tenure_state::dice::Dice;
+use tenure_state::{Delivery, Expect};
 
 fn timed<A>(begin: u64, end: u64, act: A) -> Timed<A> {
     Timed { begin, end: Some(end), act }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::effects::{Effects, Event, OutgoingMessage};
-use protocol::master::{Grant, ToWorker};
-use protocol::message::Body;
-use protocol::profile::{Profile, shortened};
-use protocol::state::{Begun, Delivery, Depth, GpuSet, Options, Outcome, Refused, WorkerOffer};
-use protocol::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
-use protocol::worker::*;
+use tenure_protocol::effects::{Effects, Event, OutgoingMessage};
+use tenure_protocol::master::{Grant, ToWorker};
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::{Profile, shortened};
+use tenure_protocol::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
+use tenure_protocol::worker::*;
+use tenure_state::{Begun, Delivery, Depth, GpuSet, Options, Outcome, Refused, WorkerOffer};
 
 const OWN: NodeId = NodeId(1);
 const MASTER: NodeId = NodeId(2);
@@ -609,7 +609,7 @@ fn of_what_it_has_forgotten_a_worker_says_that_it_may_have_begun() {
 fn a_result_that_the_log_cannot_carry_is_a_failure_in_words() {
     let mut bench = Bench::welcome();
     bench.dispatch(9);
-    bench.finish(9, Outcome::done(Bytes::from(vec![0; protocol::wire::MAX_VALUE + 1])));
+    bench.finish(9, Outcome::done(Bytes::from(vec![0; tenure_protocol::wire::MAX_VALUE + 1])));
     match &bench.said()[..] {
         [ToMaster::Finish { outcome: Outcome::Failed { message, retry: false, .. }, .. }] => {
             assert!(message.contains("1048577 bytes"), "{message}");
@@ -638,7 +638,7 @@ fn a_draining_worker_with_a_waiting_parent_starts_a_child_and_no_hook() {
     bench.step(Input::Lend { fence: Fence(1), loan: Loan::ToChildren });
     bench.step(Input::Drain);
     for (fence, depth) in [(2, Depth::HOOK), (3, Depth::TOP.below())] {
-        let options = state::with_fields!(Options { depth, ..Options::new() }).into();
+        let options = tenure_state::with_fields!(Options { depth, ..Options::new() }).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 3].map(Fence));
@@ -649,7 +649,7 @@ fn one_hook_starts_beyond_the_slots() {
     let mut bench = Bench::welcome();
     (1..=3).for_each(|fence| bench.dispatch(fence));
     for fence in [4, 5] {
-        let options = state::with_fields!(Options { depth: Depth::HOOK, ..Options::new() }).into();
+        let options = tenure_state::with_fields!(Options { depth: Depth::HOOK, ..Options::new() }).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 2, 4].map(Fence));
@@ -697,7 +697,8 @@ fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
 fn in_outage() -> Bench {
     let mut bench = Bench::welcome();
     bench.dispatch(1);
-    let options = state::with_fields!(protocol::state::Options { survive_outage: OUTAGE, ..Default::default() }).into();
+    let options =
+        tenure_state::with_fields!(tenure_state::Options { survive_outage: OUTAGE, ..Default::default() }).into();
     bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(2), options });
     bench.after(own_end());
     assert_eq!(bench.aborted(), [(Fence(1), AbortCause::SessionLost)]);
@@ -757,7 +758,7 @@ fn a_grant_for_a_taken_gpu_goes_back_and_the_offer_lists_that_gpu_until_it_is_fr
     bench.step(Input::LinkUp { node: MASTER });
     bench.greet(1);
     let second = GpuSet::from_iter([1]);
-    let options = state::with_fields!(Options {
+    let options = tenure_state::with_fields!(Options {
         resources: [("gpus", 1)].into_iter().collect(),
         granted_gpus: [(1, second)].into(),
         ..Options::new()

@@ -2,10 +2,10 @@
 
 use std::marker::PhantomData;
 
-use protocol::MessageId;
-use protocol::state::ActorId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_protocol::MessageId;
+use tenure_state::ActorId;
 
 use super::call::ResultSource;
 use super::durable::{decode_state, encode};

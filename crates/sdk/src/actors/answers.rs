@@ -7,10 +7,10 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use protocol::state::bounds::MAX_ACTOR_VALUE;
-use protocol::state::{AwaitedOutcome, MessageOrigin, TaskSpec, TurnEffect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_state::bounds::MAX_ACTOR_VALUE;
+use tenure_state::{AwaitedOutcome, MessageOrigin, TaskSpec, TurnEffect};
 
 use super::durable::encode;
 use super::turn::TurnEffects;

@@ -21,14 +21,14 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::MessageId;
-use protocol::backoff::Backoff;
-use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
-use protocol::state::{
+use tenure_protocol::MessageId;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::version::Version;
+use tenure_state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
+use tenure_state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent,
     SetId, SetPurpose, TurnResult,
 };
-use protocol::version::Version;
 use tokio::time::Instant;
 
 use super::own_turn;

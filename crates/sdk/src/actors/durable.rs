@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::check_readable;
-use protocol::state::{ActorFailure, ActorRetry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_protocol::hosting::check_readable;
+use tenure_state::{ActorFailure, ActorRetry};
 
 use super::{ActorError, Turn};
 

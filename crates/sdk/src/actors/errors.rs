@@ -4,9 +4,9 @@ use std::any::Any;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 
-use protocol::state::ActorFailure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_state::ActorFailure;
 
 use super::durable::encode;
 use crate::error::Error;

@@ -48,19 +48,19 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use parking_lot::Mutex;
-use protocol::backoff::Backoff;
-use protocol::client::{CallWork, Consistency};
-use protocol::hosting::{ActorHost, HostInput, HostOrder};
-use protocol::state::bounds::MAX_SHARDS;
-use protocol::state::{
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::hosting::{ActorHost, HostInput, HostOrder};
+use tenure_protocol::{Fence, SessionId};
+use tenure_state::bounds::MAX_SHARDS;
+use tenure_state::{
     ActorQuery, Answer, KindSettings, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction,
     ShardOperation, UnexpectedAnswer,
 };
-use protocol::{Fence, SessionId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -363,7 +363,7 @@ impl Hosted {
     #[cfg(feature = "ractor-0-16")]
     pub(super) fn sharded(
         kind: SetId,
-        settings: protocol::sharding::HostSettings,
+        settings: tenure_protocol::sharding::HostSettings,
         fast_release: bool,
         serve: impl Fn(HostSession) -> BoxFuture<'static, Error> + Send + Sync + 'static,
     ) -> Self {
@@ -545,7 +545,7 @@ impl HostSession {
     pub(super) async fn next_token(&self, grant: Fence) -> Result<Option<Fence>, Error> {
         let action = ShardAction::NextToken(grant);
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
-        match self.request::<protocol::Revision>(CallWork::Write(Operation::Shards(operation))).await {
+        match self.request::<tenure_protocol::Revision>(CallWork::Write(Operation::Shards(operation))).await {
             Ok(token) => Ok(Some(token.into())),
             Err(Error::NotFound) => Ok(None),
             Err(why) => Err(why),

@@ -2,8 +2,8 @@
 //! it to list, inspect, call and remove actors, and to handle dead letters.
 
 use bytes::Bytes;
-use protocol::MessageId;
-use protocol::state::{
+use tenure_protocol::MessageId;
+use tenure_state::{
     ActorAction, ActorId, ActorKindView, ActorLine, ActorOperation, ActorQuery, ActorView, Answer, DeadLetter,
     Operation, Query, SetId, SetPurpose, SetRange, UnexpectedAnswer,
 };

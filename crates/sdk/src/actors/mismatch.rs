@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use protocol::state::{ActorAction, ActorOperation, KindSettings, MISMATCH_KEEP, Operation, SetId};
+use tenure_state::{ActorAction, ActorOperation, KindSettings, MISMATCH_KEEP, Operation, SetId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;

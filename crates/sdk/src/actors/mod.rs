@@ -1,7 +1,7 @@
 //! The actors of applications: durable actors, singletons and sharded actors.
 //!
-//! The mailboxes of durable actors and singletons are in the replicated state (`protocol::state`), and
-//! `protocol::hosting` decides what a host does.
+//! The mailboxes of durable actors and singletons are in the replicated state (`tenure_state`), and
+//! `tenure_protocol::hosting` decides what a host does.
 
 mod address;
 mod answers;

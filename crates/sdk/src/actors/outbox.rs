@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use protocol::state::bounds::MAX_BATCH_MESSAGES;
-use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operation, Refused, Sent, SetId};
+use tenure_state::bounds::MAX_BATCH_MESSAGES;
+use tenure_state::{ActorAction, ActorId, ActorOperation, NewMessage, Operation, Refused, Sent, SetId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

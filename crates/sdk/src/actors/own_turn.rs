@@ -1,7 +1,7 @@
 //! Detects a durable actor that calls itself. The call would wait for the turn that makes it, so it would block the
 //! actor, and take effect only after that turn has failed.
 
-use protocol::state::ActorId;
+use tenure_state::ActorId;
 
 use crate::client::Client;
 use crate::error::Error;

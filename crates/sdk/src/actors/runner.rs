@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use protocol::hosting::{BatchRun, Handled, HostInput};
-use protocol::state::ActorFailure::{self, Failed, UnreadableMessage, UnreadableState};
-use protocol::state::{ActorId, MessageBatch, SetId, SetPurpose};
 use serde::Serialize;
+use tenure_protocol::hosting::{BatchRun, Handled, HostInput};
+use tenure_state::ActorFailure::{self, Failed, UnreadableMessage, UnreadableState};
+use tenure_state::{ActorId, MessageBatch, SetId, SetPurpose};
 
 use super::durable::{decode_state, encode};
 use super::fields::{self, is_reordering};
@@ -59,7 +59,7 @@ async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: Messag
         let outcome = match tokio::time::timeout(A::TIMEOUT, AssertUnwindSafe(turn).catch_unwind()).await {
             // The timer cannot interrupt a handler that blocks.
             Ok(Ok(outcome)) if turn_began.elapsed() <= A::TIMEOUT => outcome,
-            Ok(Err(panic)) => Err(Failed(format!("the handler panicked: {}", actors::panic_message(&*panic)))),
+            Ok(Err(panic)) => Err(Failed(format!("the handler panicked: {}", tenure_actors::panic_message(&*panic)))),
             Ok(Ok(_)) | Err(_) => Err(Failed(format!("the handler took longer than {:?}", A::TIMEOUT))),
         };
         if let Some(failure) = outcome.as_ref().err().filter(|failure| A::RETRY.may_retry(message.is_call, failure)) {

@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::SessionId;
-use protocol::hosting::singleton_to_yield;
-use protocol::state::{Operation, SetId, ShardAction, ShardOperation};
+use tenure_protocol::SessionId;
+use tenure_protocol::hosting::singleton_to_yield;
+use tenure_state::{Operation, SetId, ShardAction, ShardOperation};
 use tokio::sync::watch;
 
 use crate::client::{Client, ClientInternals as _};

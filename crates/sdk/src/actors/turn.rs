@@ -5,9 +5,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::state::{ActorId, ActorMessage, MessageOrigin, TaskSpec, TurnEffect};
-use protocol::{Fence, MessageId};
 use serde::Serialize;
+use tenure_protocol::{Fence, MessageId};
+use tenure_state::{ActorId, ActorMessage, MessageOrigin, TaskSpec, TurnEffect};
 
 use super::DurableActor;
 use super::durable::encode;

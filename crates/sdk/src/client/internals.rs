@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use protocol::access::Access;
-use protocol::client::{CallWork, Consistency};
-use protocol::events::{EventId, EventPage, EventsAfter};
-use protocol::state::{
+use tenure_api::diagnostic::Diagnostic;
+use tenure_protocol::access::Access;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::events::{EventId, EventPage, EventsAfter};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
+use tenure_security::{Token, audit};
+use tenure_state::{
     Answer, Changes, ClientProcess, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails,
     TaskOutcome, TaskPart, TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
 };
-use protocol::version::Version;
-use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
-use security::{Token, audit};
 use tokio::time::Instant;
 
 use super::{Backend, Client, Witness, unexpected, version};

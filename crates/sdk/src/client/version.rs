@@ -11,9 +11,9 @@
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::state::Query;
-use protocol::version::Version;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::version::Version;
+use tenure_state::Query;
 
 use super::Client;
 use crate::error::Error;
@@ -79,12 +79,12 @@ fn too_low(needed: Version) -> Error {
 mod tests {
     use std::sync::Arc;
 
-    use actors::KeptSession;
     use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
     use parking_lot::Mutex;
-    use protocol::state::{Answer, Host, OpenSession};
-    use protocol::{Profile, SessionId};
+    use tenure_actors::KeptSession;
+    use tenure_protocol::{Profile, SessionId};
+    use tenure_state::{Answer, Host, OpenSession};
 
     use super::*;
     use crate::client::{Backend, ClientInternals as _};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::events::{EventId, EventPage};
+use tenure_protocol::events::{EventId, EventPage};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

@@ -10,8 +10,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
-use protocol::SessionId;
-use protocol::state::{Query, WorkerView};
+use tenure_protocol::SessionId;
+use tenure_state::{Query, WorkerView};
 
 use crate::client::{Client, long};
 use crate::error::Error;
@@ -162,8 +162,8 @@ fn differences(before: Vec<WorkerView>, now: Vec<WorkerView>) -> impl Iterator<I
 mod tests {
     use std::time::Duration;
 
-    use protocol::state::WorkerOffer;
-    use protocol::{Incarnation, NodeId};
+    use tenure_protocol::{Incarnation, NodeId};
+    use tenure_state::WorkerOffer;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Barriers: a fixed number of processes wait for each other.
 
-use protocol::state::{Mode, RightId, RightKind};
+use tenure_state::{Mode, RightId, RightKind};
 
 use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};

@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::bounds::MAX_FORGOTTEN;
-use protocol::state::{
+use tenure_protocol::{ClaimId, Fence, Revision, SessionId};
+use tenure_state::bounds::MAX_FORGOTTEN;
+use tenure_state::{
     Answer, Claim, ClaimState, Claimed, Grant, Mode, Operation, Query, RightId, RightKind, RightOperation,
 };
-use protocol::{ClaimId, Fence, Revision, SessionId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;

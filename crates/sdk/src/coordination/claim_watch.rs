@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::state::bounds::MAX_OWNED;
-use protocol::state::{Answer, Query};
-use protocol::{ClaimId, SessionId};
+use tenure_protocol::{ClaimId, SessionId};
+use tenure_state::bounds::MAX_OWNED;
+use tenure_state::{Answer, Query};
 use tokio::sync::watch;
 
 use crate::client::{Client, long};

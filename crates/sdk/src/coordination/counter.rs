@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{Add, Answer, Counted, CounterOperation, Operation, Query};
+use tenure_state::{Add, Answer, Counted, CounterOperation, Operation, Query};
 
 use super::claim::written;
 use crate::client::{Client, ClientInternals as _};

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use protocol::state::{Mode, RightId, RightKind, RightView};
-use protocol::{Fence, Revision, SessionId};
+use tenure_protocol::{Fence, Revision, SessionId};
+use tenure_state::{Mode, RightId, RightKind, RightView};
 
 use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};

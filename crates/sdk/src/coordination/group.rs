@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use protocol::state::{Mode, RightId, RightKind, RightView};
-use protocol::{Fence, Revision, SessionId};
+use tenure_protocol::{Fence, Revision, SessionId};
+use tenure_state::{Mode, RightId, RightKind, RightView};
 
 use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};
@@ -147,7 +147,7 @@ impl Membership {
 }
 
 fn members(view: RightView) -> Vec<GroupMember> {
-    let member = |holder: protocol::state::Holder| GroupMember {
+    let member = |holder: tenure_state::Holder| GroupMember {
         session: holder.session,
         since: holder.fence,
         value: holder.value,

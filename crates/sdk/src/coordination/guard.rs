@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use protocol::Fence;
-use protocol::state::Condition;
+use tenure_protocol::Fence;
+use tenure_state::Condition;
 
 use super::held_right::HeldRight;
 use super::pause::TestPauses;
@@ -136,11 +136,11 @@ impl Guard for HeldRight {
 macro_rules! guards {
     ($($name:ident)*) => {$(
         impl $crate::coordination::Guard for $name {
-            fn fence(&self) -> protocol::Fence {
+            fn fence(&self) -> tenure_protocol::Fence {
                 self.held.fence()
             }
 
-            fn condition(&self) -> protocol::state::Condition {
+            fn condition(&self) -> tenure_state::Condition {
                 self.held.condition()
             }
 
@@ -161,7 +161,7 @@ macro_rules! guards {
             }
         }
 
-        impl From<&$name> for protocol::Fence {
+        impl From<&$name> for tenure_protocol::Fence {
             fn from(guard: &$name) -> Self {
                 $crate::coordination::Guard::fence(guard)
             }

@@ -15,9 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::Revision;
-use protocol::client::Validity;
-use protocol::state::{Grant, Mode, RightId, RightKind};
+use tenure_protocol::Revision;
+use tenure_protocol::client::Validity;
+use tenure_state::{Grant, Mode, RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{ClaimHandle, ClaimRequest, WaitLimit};

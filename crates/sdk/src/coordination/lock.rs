@@ -1,6 +1,6 @@
 //! Locks with one writer or any number of readers.
 
-use protocol::state::{Mode, RightId, RightKind};
+use tenure_state::{Mode, RightId, RightKind};
 
 use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};

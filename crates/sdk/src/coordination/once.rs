@@ -7,10 +7,10 @@
 use std::future::Future;
 
 use bytes::Bytes;
-use protocol::state::bounds::MAX_OUTCOME;
-use protocol::state::{Mode, RightId, RightKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_state::bounds::MAX_OUTCOME;
+use tenure_state::{Mode, RightId, RightKind};
 
 use super::claim::{WaitLimit, forget};
 use super::guard::Guard as _;

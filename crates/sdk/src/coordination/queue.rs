@@ -5,8 +5,8 @@ use std::future::IntoFuture;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::Revision;
-use protocol::state::{Mode, Operation, RightId, RightKind, RightOperation};
+use tenure_protocol::Revision;
+use tenure_state::{Mode, Operation, RightId, RightKind, RightOperation};
 
 use super::claim::{WaitLimit, written};
 use super::held_right::{Acquire, HeldRight};

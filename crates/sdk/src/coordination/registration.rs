@@ -19,8 +19,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::SessionId;
-use protocol::state::{Claim, Mode, Operation, RightId, RightOperation};
+use tenure_protocol::SessionId;
+use tenure_state::{Claim, Mode, Operation, RightId, RightOperation};
 use tokio::sync::{oneshot, watch};
 
 use super::session::Session;

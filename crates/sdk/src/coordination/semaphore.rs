@@ -1,6 +1,6 @@
 //! Semaphores with a fixed number of permits.
 
-use protocol::state::{Mode, RightId, RightKind};
+use tenure_state::{Mode, RightId, RightKind};
 
 use super::claim::WaitLimit;
 use super::held_right::{Acquire, HeldRight};

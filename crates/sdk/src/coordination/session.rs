@@ -17,12 +17,12 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use actors::Clock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{GuardPolicy, SessionLoss, Validity};
-use protocol::state::{About, ClientEnd, OpenSession, Operation};
-use protocol::{ClaimId, SessionId};
+use tenure_actors::Clock;
+use tenure_protocol::client::{GuardPolicy, SessionLoss, Validity};
+use tenure_protocol::{ClaimId, SessionId};
+use tenure_state::{About, ClientEnd, OpenSession, Operation};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -356,11 +356,11 @@ const UNLABELLED: &str = "client";
 
 #[cfg(test)]
 mod tests {
-    use actors::KeptSession;
     use parking_lot::Mutex;
-    use protocol::client::CallWork;
-    use protocol::state::Answer;
-    use protocol::{Nanos, Profile};
+    use tenure_actors::KeptSession;
+    use tenure_protocol::client::CallWork;
+    use tenure_protocol::{Nanos, Profile};
+    use tenure_state::Answer;
 
     use super::*;
     use crate::client::Backend;
@@ -387,7 +387,7 @@ mod tests {
             self.ended.lock().push(session);
         }
 
-        fn host(&self) -> Option<protocol::state::Host> {
+        fn host(&self) -> Option<tenure_state::Host> {
             None
         }
     }

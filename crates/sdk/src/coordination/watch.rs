@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use futures_util::Stream;
-use protocol::state::{Query, RightId, RightView};
-use protocol::{ClusterId, Fence, Revision};
+use tenure_protocol::{ClusterId, Fence, Revision};
+use tenure_state::{Query, RightId, RightView};
 
 use crate::client::{Client, ClientInternals as _, PAUSE, long};
 use crate::error::Error;

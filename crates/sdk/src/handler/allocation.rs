@@ -1,6 +1,6 @@
 //! The environment variables that tell a program its CPU cores, memory and GPUs.
 
-use protocol::worker::Allocation;
+use tenure_protocol::worker::Allocation;
 
 use super::gpus;
 

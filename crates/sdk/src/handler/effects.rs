@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
-use protocol::state::{TaskEffect, key_hash};
-use protocol::wire::MAX_VALUE;
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_state::bounds::{MAX_EFFECTS, MAX_KEY};
+use tenure_state::{TaskEffect, key_hash};
 
 use crate::handler::conversions::wrappable;
 use crate::handler::slot::Slot;

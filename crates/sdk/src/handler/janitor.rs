@@ -33,7 +33,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::{ProcessMark, ProcessSession, system};
+use tenure_platform::{ProcessMark, ProcessSession, system};
 
 /// The hidden subcommand of `tenure` that runs the janitor.
 pub const VERB: &str = "janitor";
@@ -148,7 +148,7 @@ struct Batched<P>(P);
 impl<P: Read + AsFd> Read for Batched<P> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         // A poll for no events is a pause. Linux ends it as soon as the pipe closes, but other systems may not.
-        if !platform::is_portable() {
+        if !tenure_platform::is_portable() {
             let _ = poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::empty())], GATHER_MS);
         }
         self.0.read(buffer)

@@ -34,8 +34,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::TaskId;
-use protocol::state::{MemberView, StepKind, StepOutcome, StepRecord};
+use tenure_protocol::TaskId;
+use tenure_state::{MemberView, StepKind, StepOutcome, StepRecord};
 use tokio::sync::OnceCell;
 
 use crate::client::Client;

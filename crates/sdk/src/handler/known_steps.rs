@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
-use protocol::TaskId;
-use protocol::state::{MemberView, NewSteps, Query, StepCursor, StepQuery, StepRecord};
+use tenure_protocol::TaskId;
+use tenure_state::{MemberView, NewSteps, Query, StepCursor, StepQuery, StepRecord};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -136,7 +136,7 @@ const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::{StepKind, StepOutcome};
+    use tenure_state::{StepKind, StepOutcome};
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use actors::WorkerLease;
 use parking_lot::Mutex;
+use tenure_actors::WorkerLease;
 
 /// The newest lease of a worker. Its clones share it.
 #[derive(Clone, Debug, Default)]

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use api::types::{PreviousAttempt, PreviousEnd};
 use bytes::Bytes;
-use protocol::NodeId;
-use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskView};
+use tenure_api::types::{PreviousAttempt, PreviousEnd};
+use tenure_protocol::NodeId;
+use tenure_state::{HistoryEvent, HistoryLine, ReleaseCause, TaskView};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
@@ -207,7 +207,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
-    use protocol::{ClusterTime, Fence};
+    use tenure_protocol::{ClusterTime, Fence};
 
     use super::*;
 

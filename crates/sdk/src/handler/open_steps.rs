@@ -42,8 +42,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::Waker;
 
-use protocol::ClusterTime;
-use protocol::state::StepRecord;
+use tenure_protocol::ClusterTime;
+use tenure_state::StepRecord;
 
 use crate::handler::races::Races;
 

@@ -34,8 +34,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use protocol::state::StepRecord;
-use protocol::state::bounds::MAX_LOSERS;
+use tenure_state::StepRecord;
+use tenure_state::bounds::MAX_LOSERS;
 
 /// The stored races that an attempt has yet to repeat, and the new ones that it has yet to store.
 #[derive(Default)]

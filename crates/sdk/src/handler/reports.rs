@@ -20,11 +20,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::types::TaskProgress;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::{self, AttemptReport, Operation, Query, Value};
-use protocol::{Attempt, Fence, TaskId};
+use tenure_api::types::TaskProgress;
+use tenure_protocol::{Attempt, Fence, TaskId};
+use tenure_state::{AttemptReport, Operation, Query, Value};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -108,7 +108,7 @@ impl Reports {
             ProgressChannel::Reported(sender) => TaskProgress::clone(&sender.borrow()),
             ProgressChannel::None | ProgressChannel::Ended => return,
         };
-        let report = AttemptReport::Progress(state::Progress::new(last.fraction, &last.text));
+        let report = AttemptReport::Progress(tenure_state::Progress::new(last.fraction, &last.text));
         let _ = store_detail(cx.client(), cx, report).await;
     }
 
@@ -166,7 +166,7 @@ pub async fn store_delay(cx: &TaskCx, delay: Duration) {
 async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut changes: watch::Receiver<TaskProgress>) {
     loop {
         let progress = changes.borrow_and_update().clone();
-        let progress = state::Progress::new(progress.fraction, &progress.text);
+        let progress = tenure_state::Progress::new(progress.fraction, &progress.text);
         let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
         tokio::time::sleep(PROGRESS_EVERY).await;
         // Both calls fail once the attempt has ended and has dropped the sender.

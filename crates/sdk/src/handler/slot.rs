@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::TaskId;
-use protocol::state::Parent;
+use tenure_protocol::TaskId;
+use tenure_state::Parent;
 
 /// The slot of an attempt. The default slot belongs to no worker, and is never lent.
 #[derive(Clone, Default)]

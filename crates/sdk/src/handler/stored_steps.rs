@@ -1,7 +1,7 @@
 //! The steps of a task as the cluster has stored them.
 
-use protocol::TaskId;
-use protocol::state::{Query, StepPage, StepQuery, StepRecord};
+use tenure_protocol::TaskId;
+use tenure_state::{Query, StepPage, StepQuery, StepRecord};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

@@ -29,11 +29,11 @@ use std::future::Future;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::Suspension;
-use protocol::text::abridged;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tenure_protocol::text::abridged;
+use tenure_state::Suspension;
 
 use crate::handler::conversions::IntoTaskError;
 use crate::handler::lost_attempt::LostAttempt;
@@ -242,7 +242,7 @@ pub(crate) fn unreadable(step: &str, what: &str, error: &impl Display, remedy: &
 /// Decodes JSON, and tolerates what text editors add to a file. Empty input counts as `null`, so a task without input
 /// needs no payload.
 pub(crate) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, serde_json::Error> {
-    let text = api::parse::text_of_file(payload);
+    let text = tenure_api::parse::text_of_file(payload);
     serde_json::from_slice(if text.is_empty() { b"null" } else { &text })
 }
 

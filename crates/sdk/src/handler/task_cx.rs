@@ -13,15 +13,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::WorkerLease;
-use api::trace_context::Span;
-use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::{Delivery, Resources, TaskEffect, UndoneStep};
-use protocol::worker::{Allocation, GRACE, LAST_WORDS, RunOrder};
-use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_actors::WorkerLease;
+use tenure_api::trace_context::Span;
+use tenure_api::types::TaskProgress;
+use tenure_protocol::worker::{Allocation, GRACE, LAST_WORDS, RunOrder};
+use tenure_protocol::{Attempt, Fence, TaskId, UnixTime};
+use tenure_state::{Delivery, Resources, TaskEffect, UndoneStep};
 use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFuture};
 
@@ -74,7 +74,7 @@ pub struct TaskCx {
     /// True if the handler may decline the attempt in favour of another worker, even though it could run the attempt.
     pub(crate) may_pass_on: bool,
     /// The hashes of the uploads that are sent with the task's command.
-    pub(crate) uploads: Vec<protocol::state::UploadHash>,
+    pub(crate) uploads: Vec<tenure_state::UploadHash>,
     restarts: u32,
     /// The lease of the worker that runs the attempt.
     lease: Option<SharedLease>,
@@ -600,7 +600,7 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn planned_at_text(&self) -> Option<String> {
-        self.planned_at.and_then(api::parse::date_text)
+        self.planned_at.and_then(tenure_api::parse::date_text)
     }
 
     fn survive_outage(&self) -> Duration {

@@ -17,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::{FailureCause, Suspension};
+use tenure_state::{FailureCause, Suspension};
 
 /// The error with which an attempt fails. It determines whether the task is retried.
 ///
@@ -249,7 +249,7 @@ impl TaskError {
     }
 
     pub(crate) fn panicked(panic: Box<dyn Any + Send>) -> Self {
-        Self::retry(format!("the handler panicked: {}", actors::panic_message(&*panic)))
+        Self::retry(format!("the handler panicked: {}", tenure_actors::panic_message(&*panic)))
     }
 
     pub(super) fn with_message(self, message: String) -> Self {

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::TryFutureExt as _;
-use protocol::TaskId;
-use protocol::state::AttemptReport;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::TaskId;
+use tenure_state::AttemptReport;
 
 use super::reports::store_detail;
 use super::task_cx::TaskCx;

@@ -7,9 +7,9 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 
-use api::types::{base64, from_base64};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tenure_api::types::{base64, from_base64};
 
 /// A program, an argument, a path or a value of the environment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

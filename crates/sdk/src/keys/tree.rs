@@ -21,11 +21,11 @@
 //! }
 //! ```
 
-pub use protocol::state::{
+use tenure_protocol::{Revision, UnixTime};
+pub use tenure_state::{
     AccessList, AccessRule, Life, PathView, Permissions, Principal, Stat, Stepped, TreeFault, TreeResult, TreeStep,
 };
-use protocol::state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, TreeBatch, TreeImport, TreeOperation};
-use protocol::{Revision, UnixTime};
+use tenure_state::{Answer, Caller, ImportedKey, Operation, Query, ReadPath, TreeBatch, TreeImport, TreeOperation};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
@@ -142,5 +142,5 @@ impl Tree {
 }
 
 fn date() -> UnixTime {
-    UnixTime(actors::unix_ms())
+    UnixTime(tenure_actors::unix_ms())
 }

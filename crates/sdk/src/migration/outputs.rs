@@ -1,8 +1,8 @@
 //! Outputs of cancelled commands that releases before 0.8.0 have stored in ordinary keys.
 
 use bytes::Bytes;
-use protocol::TaskId;
-use protocol::state::migration::output_key;
+use tenure_protocol::TaskId;
+use tenure_state::migration::output_key;
 
 use crate::client::Client;
 

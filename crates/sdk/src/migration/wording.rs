@@ -5,7 +5,7 @@
 //! The client therefore rewords the message when it converts the rejection into an `Error`. To improve such a message,
 //! add a replacement here.
 
-use protocol::text::{MAX_REFUSAL, abridged};
+use tenure_protocol::text::{MAX_REFUSAL, abridged};
 
 /// Returns a refusal as users read it.
 pub(crate) fn reworded(stored: &str) -> String {

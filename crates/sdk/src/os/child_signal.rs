@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// of the process whenever a child ends.
 pub fn heed() -> io::Result<()> {
     // The fallback cannot find out if this signal is ignored.
-    if platform::is_portable() || platform::system().ignores(Signal::SIGCHLD) {
+    if tenure_platform::is_portable() || tenure_platform::system().ignores(Signal::SIGCHLD) {
         drop(signal(SignalKind::child())?);
     }
     Ok(())

@@ -16,7 +16,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use actors::links::rebind::retry_while_in_use;
+use tenure_actors::links::rebind::retry_while_in_use;
 
 /// A bound port, which no other program can take.
 pub struct BoundPort {
@@ -40,7 +40,8 @@ pub struct Reserved {
 /// Finds a free port and binds it.
 pub fn hold(ip: IpAddr) -> io::Result<BoundPort> {
     // The search stays below the kernel's range for outgoing connections, but has at least 1,000 ports to choose from.
-    let search_end = platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
+    let search_end =
+        tenure_platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
         let port = 2 * rand::random_range(FIRST / 2..search_end / 2);
         let address = SocketAddr::from((ip, port));
@@ -77,7 +78,7 @@ const TRIES: usize = 10_000;
 ///
 /// If the system refuses the address.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    bind(address).inspect(|listener| platform::segment_size::limit(listener, address))
+    bind(address).inspect(|listener| tenure_platform::segment_size::limit(listener, address))
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {

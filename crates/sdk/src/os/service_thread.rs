@@ -7,8 +7,8 @@
 use std::cell::OnceCell;
 use std::io;
 
-use actors::Fatal;
 use futures_util::future::BoxFuture;
+use tenure_actors::Fatal;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +37,7 @@ impl ServiceThread {
         let stopped = stop.clone();
         std::thread::Builder::new().name(name.into()).spawn(move || {
             FATAL.with(|own| _ = own.set(fatal));
-            actors::gather_calls_of_this_thread();
+            tenure_actors::gather_calls_of_this_thread();
             runtime.block_on(stopped.cancelled());
             runtime.shutdown_background();
         })?;

@@ -41,15 +41,15 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use protocol::backoff::Backoff;
-use protocol::client::CallWork;
-use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
-use protocol::state::{
+use serde::Serialize;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::text::abridged;
+use tenure_state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
+use tenure_state::{
     Answer, Operation, Refusal, RefusalCode, Refused, StepAction, StepChildren, StepKind, StepRecord, Suspension,
     TaskDefinition, TaskSpec,
 };
-use protocol::text::abridged;
-use serde::Serialize;
 
 use super::missed::why_missed;
 use super::wins::store_wins;

@@ -8,8 +8,8 @@
 //! The same request also **announces** a new step before its code runs. Even if that step never stores an outcome, a
 //! replay and `patched` then know that the handler got this far, and that the step may have done its work.
 
-use protocol::client::CallWork;
-use protocol::state::{Operation, StepAction};
+use tenure_protocol::client::CallWork;
+use tenure_state::{Operation, StepAction};
 
 use super::wins::store_last_wins;
 use crate::client::until_answered;

@@ -20,12 +20,12 @@ use std::future::{IntoFuture, Pending};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::TaskId;
-use protocol::state::bounds::MAX_KEY;
-use protocol::state::{StepKind, StepRecord};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::TaskId;
+use tenure_state::bounds::MAX_KEY;
+use tenure_state::{StepKind, StepRecord};
 
 use self::inputs::ChildInputs;
 pub use self::outcomes::ChildError;

@@ -12,12 +12,12 @@ use std::future::IntoFuture;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
-use api::text::key_of_step;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, Suspension, TaskDefinition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_api::text::key_of_step;
+use tenure_state::{StepAction, StepKind, StepOutcome, StepRecord, Suspension, TaskDefinition};
 
 use super::active_step::{ActiveStep, is_finished, revoked, undo_task};
 use super::blame::blame;

@@ -51,7 +51,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::Suspension;
+use tenure_state::Suspension;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::active_step::{pause_beside_wait, quoted, warn_of_other_work};

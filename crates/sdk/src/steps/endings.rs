@@ -20,10 +20,10 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Query, StepPage, StepQuery, Suspension};
-use protocol::text::abridged;
-use protocol::wire::MAX_VALUE;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::text::abridged;
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_state::{Query, StepPage, StepQuery, Suspension};
 
 use super::blame::blame_for;
 use super::driver::drive;

@@ -19,9 +19,9 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::bounds::SIGNAL_TIMEOUT;
-use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
+use tenure_state::bounds::SIGNAL_TIMEOUT;
+use tenure_state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 
 use super::active_step::{ActiveStep, quoted};
 use super::started::Started;

@@ -13,7 +13,7 @@
 //!   as it has left them.
 
 use bytes::Bytes;
-use protocol::state::Suspension;
+use tenure_state::Suspension;
 
 use super::active_step::{load_steps, quoted};
 use crate::handler::journal::Missed;

@@ -1,12 +1,12 @@
 //! The requests of clients about the steps of a task: listing them, sending signals, skipping waits, and resuming a
 //! paused task with a correction (a remedy).
 
-use api::tasks::signals::random_signal_id;
 use bytes::Bytes;
-use protocol::TaskId;
-use protocol::sorting::OrderBy as _;
-use protocol::state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
+use tenure_api::tasks::signals::random_signal_id;
+use tenure_protocol::TaskId;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
 
 use super::reruns::remedy_warning;
 use crate::client::{Client, ClientInternals as _};

@@ -12,8 +12,8 @@
 //! step ships that order. A rerun of the wait takes the next order from the queue. The shipping step is finished and
 //! does not run again, so that order is never shipped.
 
-use protocol::TaskId;
-use protocol::state::{Remedy, StepKind, StepRecord};
+use tenure_protocol::TaskId;
+use tenure_state::{Remedy, StepKind, StepRecord};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -8,8 +8,8 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{Restart, StepKind, Suspension};
 use serde::Serialize;
+use tenure_state::{Restart, StepKind, Suspension};
 
 use super::active_step::{ActiveStep, quoted};
 use crate::canonical::Sorted;

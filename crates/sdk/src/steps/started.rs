@@ -6,8 +6,8 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Query, StepPage, StepQuery, StepRecord};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_state::{Query, StepPage, StepQuery, StepRecord};
 
 use super::active_step::{ActiveStep, is_finished};
 use super::children::ChildOutcomeReader;

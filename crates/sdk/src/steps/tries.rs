@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use protocol::backoff::Backoff;
-use protocol::state::bounds::MAX_WAIT;
+use tenure_protocol::backoff::Backoff;
+use tenure_state::bounds::MAX_WAIT;
 
 use crate::handler::task_error::TaskError;
 

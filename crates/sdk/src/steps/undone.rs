@@ -1,9 +1,9 @@
 //! The value of the step that an undo task undoes.
 
 use bytes::Bytes;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Query, StepOutcome, StepPage, StepQuery, StepRecord, UndoneStep};
 use serde::de::DeserializeOwned;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_state::{Query, StepOutcome, StepPage, StepQuery, StepRecord, UndoneStep};
 
 use super::active_step::quoted;
 use super::children::only_output;

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{StepAction, StepKind, When};
 use serde::de::DeserializeOwned;
+use tenure_state::{StepAction, StepKind, When};
 
 use super::active_step::ActiveStep;
 use super::first::First;

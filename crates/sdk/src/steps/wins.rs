@@ -19,8 +19,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt as _;
-use protocol::client::CallWork;
-use protocol::state::{Operation, StepAction, StepRecord};
+use tenure_protocol::client::CallWork;
+use tenure_state::{Operation, StepAction, StepRecord};
 
 use super::endings::is_final;
 use crate::client::until_answered;

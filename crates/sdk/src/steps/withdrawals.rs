@@ -11,8 +11,8 @@
 //! * No step takes its stored record while a batch is in flight.
 
 use futures_util::FutureExt as _;
-use protocol::client::CallWork;
-use protocol::state::{Operation, StepAction, StepRecord};
+use tenure_protocol::client::CallWork;
+use tenure_state::{Operation, StepAction, StepRecord};
 
 use crate::client::until_answered;
 use crate::handler::journal::Withdrawals;

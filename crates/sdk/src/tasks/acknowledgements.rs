@@ -1,8 +1,8 @@
 //! Acknowledgements: a submitter tells the cluster that it has used the outcomes of tasks.
 
-use protocol::TaskId;
-use protocol::state::Operation;
-use protocol::state::bounds::MAX_FORGOTTEN;
+use tenure_protocol::TaskId;
+use tenure_state::Operation;
+use tenure_state::bounds::MAX_FORGOTTEN;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::archive::ArchiveStats;
-use protocol::state::bounds::MAX_FORGOTTEN;
-use protocol::state::{Operation, Query, TaskDetails, TaskPart, TaskRange, TaskSearch};
+use tenure_protocol::TaskId;
+use tenure_protocol::archive::ArchiveStats;
+use tenure_state::bounds::MAX_FORGOTTEN;
+use tenure_state::{Operation, Query, TaskDetails, TaskPart, TaskRange, TaskSearch};
 
 use super::details;
 use super::search::find_by_origin;

@@ -27,9 +27,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::migration::attached_key;
-use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, Operation, TaskPart, TaskState, TaskView};
-use protocol::{Fence, SessionId, TaskId};
+use tenure_protocol::{Fence, SessionId, TaskId};
+use tenure_state::migration::attached_key;
+use tenure_state::{AttemptReport, HistoryEvent, HistoryLine, Operation, TaskPart, TaskState, TaskView};
 use tokio::sync::{mpsc, watch};
 
 use super::details;
@@ -267,7 +267,7 @@ const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
-    use protocol::access::attached_to;
+    use tenure_protocol::access::attached_to;
 
     use super::*;
 

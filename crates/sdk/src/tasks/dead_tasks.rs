@@ -12,8 +12,8 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::TaskId;
-use protocol::state::{
+use tenure_protocol::TaskId;
+use tenure_state::{
     Operation, ReplayChoice, Submitted, TaskChanges, TaskDetails, TaskFilter, TaskRange, TaskStage, TaskView,
 };
 
@@ -125,7 +125,7 @@ impl Client {
     ///
     /// If a step was undone, a replay runs that step and all later steps again, with new idempotency keys. Name a later
     /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps
-    /// have the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
+    /// have the flag [`is_repeated_by_replay`](tenure_state::StepRecord::is_repeated_by_replay).
     ///
     /// Also name the steps that ran after a failure that the replay repeats. Otherwise the replay is refused.
     ///

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::TaskId;
-use protocol::state::{Query, TaskDetails, TaskPart, TaskView};
+use tenure_protocol::TaskId;
+use tenure_state::{Query, TaskDetails, TaskPart, TaskView};
 
 use super::replays::describe_own;
 use super::search::{PAGE, has_prefix};
@@ -67,7 +67,7 @@ pub struct Remarks {
     /// The warning about the result of a task that is done.
     pub warning: Option<String>,
     /// The cause of a failure.
-    pub failure: Option<protocol::state::FailureCause>,
+    pub failure: Option<tenure_state::FailureCause>,
 }
 
 /// Returns the remarks about tasks that have ended. They never change, so this seldom needs a round trip to the master.

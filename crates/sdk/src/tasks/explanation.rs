@@ -13,15 +13,15 @@ mod steps;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::text::{counted, quoted};
-use api::types::{Budget, Explanation, Placement, Reason, ReasonCode, short};
 use jiff::SignedDuration;
-use protocol::state::{
+use tenure_api::text::{counted, quoted};
+use tenure_api::types::{Budget, Explanation, Placement, Reason, ReasonCode, short};
+use tenure_protocol::waits::TaskWait;
+use tenure_protocol::{ClusterTime, NodeId, TaskId};
+use tenure_state::{
     HistoryEvent, HistoryLine, KindPause, Limit, LimitView, LimitWait, PauseView, PlanView, Query, Rate, ReleaseCause,
     Runner, StoppingAttempt, TaskDetails, TaskState, TaskView, WorkerView,
 };
-use protocol::waits::TaskWait;
-use protocol::{ClusterTime, NodeId, TaskId};
 
 pub use self::placement::{closest_first, needs_operator, place_names, shortage};
 use self::steps::StepFacts;

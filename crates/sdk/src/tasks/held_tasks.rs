@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::sorting::CollectTree as _;
-use protocol::state::{
+use tenure_protocol::TaskId;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_state::{
     Answer, HeldQuery, HeldVerdict, HistoryEvent, Operation, Query, TaskDetails, TaskFilter, TaskRange, TaskView,
 };
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use protocol::TaskId;
-use protocol::state::Query;
-use protocol::task_history::{GapCause, HistoryPage, HistorySearch};
-use protocol::text::plain;
+use tenure_protocol::TaskId;
+use tenure_protocol::task_history::{GapCause, HistoryPage, HistorySearch};
+use tenure_protocol::text::plain;
+use tenure_state::Query;
 
 use super::search::PAGE;
 use crate::client::{Client, ClientInternals as _};

@@ -3,9 +3,9 @@
 
 mod failure;
 
-use api::types::{self, Schedule};
 use bytes::Bytes;
-use protocol::state::{self, TaskDefinition, TaskSpec};
+use tenure_api::types::{self, Schedule};
+use tenure_state::{TaskDefinition, TaskSpec};
 
 pub use self::failure::{Failure, informed};
 use crate::handler::exec::{self, Exec, ExecPayload};
@@ -55,7 +55,7 @@ impl Hook {
     }
 }
 
-impl From<Hook> for state::Hook {
+impl From<Hook> for tenure_state::Hook {
     fn from(Hook(task): Hook) -> Self {
         task.into()
     }

@@ -1,6 +1,6 @@
 //! Client methods for named limits, which bound the concurrency and the start rate of tasks.
 
-use protocol::state::{Limit, LimitOperation, LimitView, Operation, Query};
+use tenure_state::{Limit, LimitOperation, LimitView, Operation, Query};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! Detects an idempotency key that belongs to a task that has ended without a result. Released names call an
 //! idempotency key a `once_key`.
 
-use protocol::state::{TaskDetails, TaskStage};
+use tenure_state::{TaskDetails, TaskStage};
 
 /// Returns a message if an idempotency key has led to a task that has ended without a result. There is no message for a
 /// key that Tenure has generated, because such a key only repeats the request that has submitted the task.

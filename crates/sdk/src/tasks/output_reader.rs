@@ -9,10 +9,10 @@ pub(crate) mod commands;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::{TaskState, TaskView};
-use protocol::text::hex;
-use protocol::{Attempt, TaskId};
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::text::hex;
+use tenure_protocol::{Attempt, TaskId};
+use tenure_state::{TaskState, TaskView};
 
 use self::commands::Commands;
 use super::attached;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{OutsidePage, OutsideView, PauseView, Query, Resources, Runner, WorkerView};
-use protocol::{NodeId, SessionId, TaskId};
+use tenure_protocol::{NodeId, SessionId, TaskId};
+use tenure_state::{OutsidePage, OutsideView, PauseView, Query, Resources, Runner, WorkerView};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

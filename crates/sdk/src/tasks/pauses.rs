@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::NodeId;
-use protocol::state::{KindView, Operation, PauseOperation, PauseView, Query};
+use tenure_protocol::NodeId;
+use tenure_state::{KindView, Operation, PauseOperation, PauseView, Query};
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _};

@@ -3,7 +3,7 @@
 use std::future::IntoFuture;
 
 use futures_util::future::BoxFuture;
-use protocol::state::{Missed, Overlap, ScheduleDefinition, TaskDefinition, Timing};
+use tenure_state::{Missed, Overlap, ScheduleDefinition, TaskDefinition, Timing};
 
 use crate::client::Client;
 use crate::error::Error;

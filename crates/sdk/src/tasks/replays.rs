@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::text::listed;
-use protocol::TaskId;
-use protocol::state::bounds::MAX_FORGOTTEN;
-use protocol::state::{
+use tenure_api::text::listed;
+use tenure_protocol::TaskId;
+use tenure_protocol::version::Version;
+use tenure_state::bounds::MAX_FORGOTTEN;
+use tenure_state::{
     Operation, Replay, ReplayChoice, Replayed, StepKind, StepOutcome, StepRecord, Submitted, TaskChanges, TaskDetails,
     TaskStage,
 };
-use protocol::version::Version;
 
 use super::submission;
 use crate::client::{Client, ClientInternals as _};

@@ -8,14 +8,14 @@
 
 use std::time::SystemTime;
 
-use api::cron;
-use api::cron::Cron;
-use protocol::state::{
+use tenure_api::cron;
+use tenure_api::cron::Cron;
+use tenure_protocol::version::Version;
+use tenure_protocol::{TaskId, UnixTime};
+use tenure_state::{
     Answer, Operation, PlannedTick, Query, RunSurvey, Schedule, ScheduleDefinition, ScheduleDetails, ScheduleOperation,
     ScheduleOrder, ScheduleRange, Timing,
 };
-use protocol::version::Version;
-use protocol::{TaskId, UnixTime};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
@@ -209,7 +209,7 @@ async fn with_first_tick(
 async fn first_tick(client: &Client, timing: &Timing) -> Result<PlannedTick, Error> {
     if let Timing::Cron { expression, zone } = timing {
         expression.parse::<Cron>().map_err(Error::Invalid)?;
-        api::zones::find(zone).ok_or_else(|| {
+        tenure_api::zones::find(zone).ok_or_else(|| {
             Error::Invalid(format!("there is no time zone `{}`; use for example Europe/Berlin", zone.escape_debug()))
         })?;
     }

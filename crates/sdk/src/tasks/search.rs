@@ -10,11 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use protocol::state::bounds::MAX_KIND;
-use protocol::state::{
-    self, Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskState, TaskView,
-};
-use protocol::{ClusterTime, TaskId};
+use tenure_protocol::{ClusterTime, TaskId};
+use tenure_state::bounds::MAX_KIND;
+use tenure_state::{Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskState, TaskView};
 
 use super::archived;
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -231,7 +229,7 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
     let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
     let after = purge.after.unwrap_or_default();
-    let range = state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
+    let range = tenure_state::Purge { filter, after, before: Some(before), reason: purge.reason.clone() };
     purge_range(client, range, removed, timeout.saturating_sub(begin.elapsed())).await
 }
 
@@ -260,7 +258,7 @@ async fn purge_by_search(
             let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
             // Both bounds of the range are exclusive.
             let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
-            let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
+            let range = tenure_state::Purge { filter, after, before, reason: purge.reason.clone() };
             let part = purge_range(client, range, removed, Duration::MAX).await?;
             purged.count += part.count;
             if part.next.is_some() {
@@ -292,7 +290,7 @@ fn id_ranges<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str,
 /// Repeats a command until it has reached the end of its range. Stops early when `timeout` has expired.
 async fn purge_range(
     client: &Client,
-    mut range: state::Purge,
+    mut range: tenure_state::Purge,
     removed: Removed,
     timeout: Duration,
 ) -> Result<Purged, Error> {

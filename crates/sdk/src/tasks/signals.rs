@@ -1,8 +1,8 @@
 //! The values of signals, and the request that starts a task with a signal.
 
-use protocol::state::bounds::MAX_STEP_NAME;
-use protocol::state::{Operation, SignalWithStart, Submitted};
 use serde::Serialize;
+use tenure_state::bounds::MAX_STEP_NAME;
+use tenure_state::{Operation, SignalWithStart, Submitted};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

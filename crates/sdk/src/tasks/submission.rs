@@ -4,10 +4,10 @@
 //! record its span, so that their attempts join the trace. The user has asked for neither, so neither may make a
 //! submission fail: each is left out if it does not fit into the command.
 
-use api::trace_context::Span;
-use protocol::state::bounds::MAX_TRACE_STATE;
-use protocol::state::{Operation, Parent, TaskDefinition};
-use protocol::wire::MAX_COMMAND;
+use tenure_api::trace_context::Span;
+use tenure_protocol::wire::MAX_COMMAND;
+use tenure_state::bounds::MAX_TRACE_STATE;
+use tenure_state::{Operation, Parent, TaskDefinition};
 
 use crate::client::Client;
 

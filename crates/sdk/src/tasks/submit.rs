@@ -9,16 +9,16 @@ use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 
-use api::tasks::signals::random_signal_id;
 use bytes::Bytes;
-use protocol::TaskId;
-use protocol::state::bounds::{check_tasks, fitting};
-use protocol::state::{
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tenure_api::tasks::signals::random_signal_id;
+use tenure_protocol::TaskId;
+use tenure_state::bounds::{check_tasks, fitting};
+use tenure_state::{
     Delivery, Jitter, Operation, SignalWithStart, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView,
     When,
 };
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::{Error, TaskEnd};

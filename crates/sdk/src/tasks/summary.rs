@@ -5,12 +5,12 @@
 
 use std::ffi::OsString;
 
-use api::escaping::is_control;
-use api::text::truncated;
-use api::types::Schedule;
-use protocol::access::EXEC;
-use protocol::state::TaskDetails;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use tenure_api::escaping::is_control;
+use tenure_api::text::truncated;
+use tenure_api::types::Schedule;
+use tenure_protocol::access::EXEC;
+use tenure_state::TaskDetails;
 
 use crate::handler::word::Word;
 

@@ -1,7 +1,7 @@
 //! Undo tasks: an attempt records them before a side effect, and they run if it ends without a result.
 
-use protocol::state::{TaskDefinition, TaskSpec};
 use serde::Serialize;
+use tenure_state::{TaskDefinition, TaskSpec};
 
 use crate::client::ClientInternals as _;
 use crate::error::Error;

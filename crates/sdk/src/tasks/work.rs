@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::state::{Answer, Query, TaskDetails, TaskStage, TaskView};
-use protocol::task_history::{HistoryPage, HistorySearch};
+use tenure_protocol::TaskId;
+use tenure_protocol::task_history::{HistoryPage, HistorySearch};
+use tenure_state::{Answer, Query, TaskDetails, TaskStage, TaskView};
 
 use super::history;
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -113,7 +113,7 @@ async fn in_records(client: &Client, query: Query) -> Result<(Newest, Option<Tas
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::TaskSpec;
+    use tenure_state::TaskSpec;
 
     use super::*;
 

@@ -13,7 +13,7 @@ pub use self::visible::HIDDEN;
 /// The permissions of a client.
 ///
 /// ```
-/// use state::access::{Access, ClientRole};
+/// use tenure_state::access::{Access, ClientRole};
 ///
 /// let photos = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
 /// assert_ne!(photos, Access::all());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The exception is a backup, which needs the role `Backup` or `Admin`.
 ///
 /// ```
-/// use state::access::ClientRole;
+/// use tenure_state::access::ClientRole;
 ///
 /// assert!(ClientRole::Operator > ClientRole::Submitter);
 /// assert_eq!("admin".parse(), Ok(ClientRole::Admin));

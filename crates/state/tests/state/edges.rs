@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::world::World;
-use state::access::{Access, ClientRole};
-use state::bounds::*;
-use state::inspection::{Tag, fingerprint};
-use state::types::{ClaimId, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
-use state::version::{Build, Version};
-use state::wire::{self, MAX_COMMAND, MAX_MESSAGE, MAX_VALUE};
-use state::*;
+use tenure_state::access::{Access, ClientRole};
+use tenure_state::bounds::*;
+use tenure_state::inspection::{Tag, fingerprint};
+use tenure_state::types::{ClaimId, Fence, Incarnation, NodeId, Revision, SessionId, TaskId, UnixTime};
+use tenure_state::version::{Build, Version};
+use tenure_state::wire::{self, MAX_COMMAND, MAX_MESSAGE, MAX_VALUE};
+use tenure_state::*;
 
 #[test]
 fn all_that_the_state_accepts_fits_into_a_snapshot() {
@@ -44,7 +44,7 @@ fn a_refusal_is_cut_only_if_release_0_3_0_cannot_save_it() {
     assert!(restored(&world.state) == world.state);
 
     let Answer::Refused(Refused::Invalid(cut)) = world.client(import([key.repeat(2)])) else { panic!("imported") };
-    assert!(cut.len() <= state::text::MAX_REFUSAL && cut.ends_with(&TreeFault::Invalid.to_string()));
+    assert!(cut.len() <= tenure_state::text::MAX_REFUSAL && cut.ends_with(&TreeFault::Invalid.to_string()));
     assert!(restored(&world.state) == world.state);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the effects that tasks write together with their results.
 
 use super::*;
-use state::types::{Fence, TaskId};
+use tenure_state::types::{Fence, TaskId};
 
 fn effects(effects: Vec<TaskEffect>) -> Outcome {
     Outcome::Done { output: Bytes::from_static(b"out"), effects }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use state::configuration::ConfState;
-use state::types::{ClusterTime, Incarnation, NodeId, Seq};
-use state::version::{Build, Version};
-use state::{Answer, Command, ImageRestorer, MasterCommand, Operation, RosterChange, State, WorkerOffer};
+use tenure_state::configuration::ConfState;
+use tenure_state::types::{ClusterTime, Incarnation, NodeId, Seq};
+use tenure_state::version::{Build, Version};
+use tenure_state::{Answer, Command, ImageRestorer, MasterCommand, Operation, RosterChange, State, WorkerOffer};
 
 /// Changes the roster as a client would.
 fn change(state: &mut State, change: RosterChange) -> Answer {

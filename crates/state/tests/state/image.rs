@@ -5,14 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::world::{World, done};
-use state::access::{Access, ClientRole};
-use state::bounds::{MAX_KIND, MAX_SESSIONS, WINDOW};
-use state::inspection::Item;
-use state::inspection::MAX_NODE_SESSIONS;
-use state::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId, UnixTime};
-use state::version::Version;
-use state::wire;
-use state::*;
+use tenure_state::access::{Access, ClientRole};
+use tenure_state::bounds::{MAX_KIND, MAX_SESSIONS, WINDOW};
+use tenure_state::inspection::Item;
+use tenure_state::inspection::MAX_NODE_SESSIONS;
+use tenure_state::types::{ClaimId, ClusterTime, Incarnation, NodeId, Seq, SessionId, UnixTime};
+use tenure_state::version::Version;
+use tenure_state::wire;
+use tenure_state::*;
 
 /// Returns a state with every kind of record. One task has an input and a result as large as `large`.
 fn full(large: &Bytes) -> State {

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::world::*;
 use super::{blank, conflict, delete, put, written};
-use state::types::{Revision, Seq, SessionId};
-use state::wire::MAX_VALUE;
-use state::*;
+use tenure_state::types::{Revision, Seq, SessionId};
+use tenure_state::wire::MAX_VALUE;
+use tenure_state::*;
 
 fn found(world: &World, key: &str) -> Option<Value> {
     match world.state.query(&Query::Get(key.into())) {
@@ -403,7 +403,7 @@ fn an_update_keeps_the_owner_and_the_expiry() {
         let then = vec![KeyOperation::Update(Update { key: key.into(), value: "new".into(), expect })];
         Operation::Transact(Transaction { then, ..Transaction::default() })
     };
-    assert_eq!(update("a", Expect::Any).since(), state::version::Version::V12);
+    assert_eq!(update("a", Expect::Any).since(), tenure_state::version::Version::V12);
     world.client(Operation::Put(Put { ttl: Some(Duration::from_secs(2)), ..of(owner, "a") }));
     let old = found(&world, "a").unwrap();
     world.advance(Duration::from_secs(1));

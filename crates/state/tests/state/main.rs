@@ -32,12 +32,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::world::*;
-use state::bounds::Quota;
-use state::types::{Attempt, Incarnation, Seq};
-use state::types::{ClusterTime, Epoch, Fence, NodeId, Revision, SessionId, TaskId};
-use state::version::Version;
-use state::wire::MAX_VALUE;
-use state::*;
+use tenure_state::bounds::Quota;
+use tenure_state::types::{Attempt, Incarnation, Seq};
+use tenure_state::types::{ClusterTime, Epoch, Fence, NodeId, Revision, SessionId, TaskId};
+use tenure_state::version::Version;
+use tenure_state::wire::MAX_VALUE;
+use tenure_state::*;
 
 fn put(key: &str, value: &'static str, expect: Expect) -> Operation {
     Operation::Put(Put { expect, ..Put::new(key, value) })
@@ -80,7 +80,7 @@ fn a_command_that_changes_nothing_takes_no_revision() {
     world.expire();
     world.apply(Command::Renew { sessions: vec![SessionId(77), world.worker] });
     world.assign_raw(TaskId(9), 1, world.worker);
-    world.finish(TaskId(9), state::types::Fence(3), done(""));
+    world.finish(TaskId(9), tenure_state::types::Fence(3), done(""));
     assert_eq!(world.state.revision(), revision);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the orders to start no attempts.
 
 use super::*;
-use state::types::UnixTime;
+use tenure_state::types::UnixTime;
 
 fn order(world: &mut World, operation: PauseOperation) {
     assert_eq!(world.client(Operation::Pause(operation)), Answer::Ok);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Chance;
 use super::*;
-use state::coverage::sized;
-use state::types::Fence;
+use tenure_state::coverage::sized;
+use tenure_state::types::Fence;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use state::types::{Attempt, Fence, UnixTime};
+use tenure_state::types::{Attempt, Fence, UnixTime};
 
 const SECOND: Duration = Duration::from_secs(1);
 

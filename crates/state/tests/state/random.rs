@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::naive::rights::NaiveClaim;
 use super::naive::{Fate, Naive};
 use super::*;
-use state::coverage::sized;
-use state::dice::Dice;
-use state::types::{Attempt, ClaimId, Fence};
-use state::version::Build;
-use state::wire;
+use tenure_state::coverage::sized;
+use tenure_state::dice::Dice;
+use tenure_state::types::{Attempt, ClaimId, Fence};
+use tenure_state::version::Build;
+use tenure_state::wire;
 
 /// The seeds of every test run. A seed that has failed is added at the end.
 const SEEDS: std::ops::Range<u64> = 0..150;

@@ -6,9 +6,9 @@ use super::naive_tree::{Applied, NaiveTree};
 use super::random::Chance;
 use super::tree::{ada, batch, connect};
 use super::*;
-use state::coverage::sized;
-use state::types::UnixTime;
-use state::wire;
+use tenure_state::coverage::sized;
+use tenure_state::types::UnixTime;
+use tenure_state::wire;
 
 const COMMANDS: usize = 200;
 

@@ -1,8 +1,8 @@
 //! Tests of primitives and counters.
 
 use super::*;
-use state::bounds::MAX_FORGOTTEN;
-use state::types::{ClaimId, Fence};
+use tenure_state::bounds::MAX_FORGOTTEN;
+use tenure_state::types::{ClaimId, Fence};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,7 +1,7 @@
 //! Tests of the operations on schedules, and of their overlaps. `life/dates` has the outages and the wrong clocks.
 
 use super::*;
-use state::types::UnixTime;
+use tenure_state::types::UnixTime;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -186,7 +186,7 @@ fn an_order_for_another_edition_changes_nothing() {
     let before = view(&world);
     for late in [ScheduleOrder::Run, ScheduleOrder::Pause, ScheduleOrder::Resume(tick(1).into())] {
         let operation = late.operation("report".into(), seen);
-        assert_eq!(Operation::Schedule(operation.clone()).since(), state::version::Version::V12);
+        assert_eq!(Operation::Schedule(operation.clone()).since(), tenure_state::version::Version::V12);
         assert_eq!(order(&mut world, operation), Answer::Refused(Refusal::new(RefusalCode::SCHEDULE_CHANGED).into()));
         assert_eq!(view(&world), before);
     }

@@ -1,8 +1,8 @@
 //! Tests of client and node sessions.
 
 use super::*;
-use state::bounds::MAX_NODES;
-use state::types::Fence;
+use tenure_state::bounds::MAX_NODES;
+use tenure_state::types::Fence;
 
 const EXPIRED: Answer = Answer::Refused(Refused::SessionExpired);
 
@@ -320,7 +320,7 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     assert!(matches!(world.view(often).state, TaskState::Pending { .. }));
     assert!(matches!(world.view(once).state, TaskState::Lost { .. }));
     let node = NodeId(1);
-    let attempt = |task| state::types::Attempt { task, number: 1 };
+    let attempt = |task| tenure_state::types::Attempt { task, number: 1 };
     let failure_history = Some(Box::new(FailureHistory {
         deaths: 1,
         lost_on: vec![node],
@@ -377,7 +377,7 @@ fn all_that_nodes_offer_fits_into_one_message() {
     assert!(taken > 3, "{taken} have many kinds");
     let nodes = state.query(&Query::Nodes);
     assert!(matches!(&nodes, Answer::Nodes(nodes) if nodes.len() == MAX_NODES));
-    assert!(state::wire::encode(&nodes, state::wire::MAX_MESSAGE - 1024).is_ok());
+    assert!(tenure_state::wire::encode(&nodes, tenure_state::wire::MAX_MESSAGE - 1024).is_ok());
 }
 
 #[test]
@@ -472,7 +472,7 @@ fn a_session_keeps_the_process_of_its_client_until_it_ends() {
     world.client(end(session));
     assert_eq!(world.state.query(&Query::Processes(vec![session])), Answer::Processes(vec![None]));
 
-    let long = ClientProcess { host: "h".repeat(state::bounds::MAX_KIND + 1), pid: None };
+    let long = ClientProcess { host: "h".repeat(tenure_state::bounds::MAX_KIND + 1), pid: None };
     assert!(matches!(world.client(open(long)), Answer::Refused(Refused::TooLarge { .. })));
 }
 

@@ -1,10 +1,10 @@
 //! Tests of the shares of the quota: data that is stored only for a time leaves space for other data.
 
 use super::*;
-use protocol::hosting::{ActorHost, HostOrder};
-use state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
-use state::types::UnixTime;
-use state::version::Build;
+use tenure_protocol::hosting::{ActorHost, HostOrder};
+use tenure_state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
+use tenure_state::types::UnixTime;
+use tenure_state::version::Build;
 
 /// The date on which the tests of schedules begin.
 const BEGIN: UnixTime = UnixTime(1_780_000_000_000);

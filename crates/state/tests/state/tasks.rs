@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use state::types::{Attempt, Fence};
+use tenure_state::types::{Attempt, Fence};
 
 fn events(world: &World, task: TaskId) -> Vec<(u32, HistoryEvent)> {
     world.view(task).history.into_iter().map(|line| (line.attempt, line.what)).collect()
@@ -579,7 +579,7 @@ fn details_that_are_too_large_for_one_answer_follow_in_the_next() {
 fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     let mut world = World::with_worker();
     let mut spec = TaskSpec { needs: [("zone".to_owned(), "a".to_owned())].into(), ..TaskSpec::new("a", "") };
-    spec.needs.insert(state::migration::TENANT_LABEL.into(), "acme".into());
+    spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "acme".into());
     let labels = [("zone".to_owned(), "a".to_owned())].into();
     let offer = WorkerOffer { kinds: ["a".to_owned()].into(), labels, ..WorkerOffer::default() };
     assert!(Requirements::of(&spec).is_met_by(&offer));

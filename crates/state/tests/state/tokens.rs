@@ -1,7 +1,7 @@
 //! Tests of tokens.
 
 use super::*;
-use state::access::{Access, ClientRole};
+use tenure_state::access::{Access, ClientRole};
 
 const OK: Answer = Answer::Ok;
 
@@ -45,8 +45,8 @@ fn the_role_for_backups_is_below_a_submitter_and_needs_version_12() {
     assert!(ClientRole::Observer < ClientRole::Backup && ClientRole::Backup < ClientRole::Submitter);
     let access = Access { role: ClientRole::Backup, prefix: String::new() };
     let token = NewToken { name: "nightly".into(), hash: hash(1), access, ttl: None };
-    assert_eq!(Operation::Token(TokenOperation::Create(token)).since(), state::version::Version::V12);
-    assert_eq!(create("other", 2, None).since(), state::version::Version::FLOOR);
+    assert_eq!(Operation::Token(TokenOperation::Create(token)).since(), tenure_state::version::Version::V12);
+    assert_eq!(create("other", 2, None).since(), tenure_state::version::Version::FLOOR);
 }
 
 #[test]

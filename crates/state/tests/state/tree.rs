@@ -1,7 +1,7 @@
 //! Examples of the rules of the tree. `random_tree` compares it with a simple second implementation.
 
 use super::*;
-use state::types::UnixTime;
+use tenure_state::types::UnixTime;
 
 #[test]
 fn k1_a_sequential_name_counts_all_children_that_were_ever_created() {
@@ -178,7 +178,7 @@ fn a_state_without_a_tree_has_no_trace_of_it() {
     assert_eq!(world.stat("a").map(|stat| stat.children), Some(1));
     assert!(matches!(world.client(connect(Some(SessionId(77)), 1)), Answer::Refused(_)));
     let items: Vec<_> = world.state.parts().keys.clone().into_items().collect();
-    assert!(matches!(items[..], [state::inspection::Item::Key(..)]));
+    assert!(matches!(items[..], [tenure_state::inspection::Item::Key(..)]));
     assert_eq!(world.state.parts().passwords.digest(), 0);
 }
 

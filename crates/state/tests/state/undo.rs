@@ -1,7 +1,7 @@
 //! Tests of undo records: what runs after each way in which an attempt can end.
 
 use super::*;
-use state::types::{Attempt, Fence};
+use tenure_state::types::{Attempt, Fence};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -234,7 +234,7 @@ fn a_new_master_learns_when_the_next_attempt_may_follow() {
     let mut world = World::with_worker();
     let (task, fence) = charged(&mut world, TaskSpec { backoff: Duration::ZERO, ..TaskSpec::new("a", "") });
     world.finish(task, fence, failed("no", true));
-    let view = world.state.master_view(state::types::Epoch(2));
+    let view = world.state.master_view(tenure_state::types::Epoch(2));
     let returned: Vec<LiveTask> = view.returned.collect();
     assert_eq!((returned[0].id, returned[0].not_before), (task, ClusterTime::NEVER));
     undo_all(&mut world);

@@ -1,7 +1,7 @@
 //! Tests of the cluster version in the state.
 
 use super::*;
-use state::version::Build;
+use tenure_state::version::Build;
 
 const OK: Answer = Answer::Ok;
 
@@ -52,7 +52,7 @@ fn v3_a_node_that_speaks_less_gets_no_session_and_keeps_the_one_that_it_has() {
 #[test]
 fn v4_an_image_of_a_later_version_is_refused_with_both_versions() {
     let record = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_le_bytes()[..], bytes].concat();
-    let version = state::wire::encode(&state::inspection::Item::Version(Version(99)), 100).unwrap();
+    let version = tenure_state::wire::encode(&tenure_state::inspection::Item::Version(Version(99)), 100).unwrap();
     // A record of a kind that this build does not know.
     let unknown = [1, 200];
     let mut restore = ImageRestorer::default();

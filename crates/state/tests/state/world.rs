@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use state::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
-use state::version::{Build, Version};
-use state::*;
+use tenure_state::types::{Attempt, ClusterTime, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
+use tenure_state::version::{Build, Version};
+use tenure_state::*;
 
 /// A state, its time and the changes of the last command.
 #[derive(Clone)]

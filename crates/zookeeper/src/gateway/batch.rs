@@ -17,8 +17,8 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use protocol::state::{Caller, TreeResult, TreeStep};
-use protocol::{Nanos, Revision, SessionId};
+use tenure_protocol::{Nanos, Revision, SessionId};
+use tenure_state::{Caller, TreeResult, TreeStep};
 
 use super::connection::{Arrival, Requests};
 use crate::wire::{Request, op};

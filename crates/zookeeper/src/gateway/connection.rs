@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use protocol::state::{self, Caller};
-use protocol::text::hex;
-use protocol::{Nanos, Revision, SessionId};
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::text::hex;
+use tenure_protocol::{Nanos, Revision, SessionId};
+use tenure_state::Caller;
 
 use super::batch::RequestBatch;
 use super::freshness::ArrivalTicket;
@@ -66,7 +66,7 @@ pub(super) struct GatewaySession {
     pub(super) id: SessionId,
     /// The connection as the cluster knows it. `None` if the client only reads old data, in which case the cluster does
     /// not know the connection.
-    pub(super) current: Option<state::Connection>,
+    pub(super) current: Option<tenure_state::Connection>,
     /// The time for which the gateway knows that the session is alive.
     pub(super) lease: SessionRenewals,
     /// True if the client has asked for less than linearizable reads.
@@ -131,7 +131,7 @@ pub(super) enum ClusterCall {
 /// The response to a [`ClusterCall`].
 #[derive(Debug)]
 pub(super) enum ClusterCallOutcome {
-    Connected(ConnectRequest, SessionRenewals, state::Connection),
+    Connected(ConnectRequest, SessionRenewals, tenure_state::Connection),
     Written,
     Closed(i32),
 }

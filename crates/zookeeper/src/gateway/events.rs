@@ -13,8 +13,8 @@
 
 use std::fmt::Write as _;
 
-use protocol::replica::TreeNews;
-use protocol::state::{self, AccessList, PathEvent, Permissions, Tree, TreeChange, parent_of};
+use tenure_protocol::replica::TreeNews;
+use tenure_state::{AccessList, PathEvent, Permissions, Tree, TreeChange, parent_of};
 
 use super::batch::watched_path;
 use super::connection::{ClusterCall, ClusterCallOutcome, ConnectionPhase, GatewayConnection};
@@ -164,7 +164,7 @@ impl Gateway {
 
     /// Handles a *read point*: a position between two writes of a connection at which the client has sent reads (see
     /// `batch`). Gives the connection the tree for these reads, and sets their watches before any later change.
-    fn on_read_point(&mut self, current: state::Connection, tree: Tree) {
+    fn on_read_point(&mut self, current: tenure_state::Connection, tree: Tree) {
         let Some(&id) = self.sessions.get(&current.session) else { return };
         let Some(connection) = self.connections.get_mut(&id) else { return };
         // Ignore a read point of an earlier connection of the same session.

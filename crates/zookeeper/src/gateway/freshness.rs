@@ -12,8 +12,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::Revision;
-use protocol::mutants::{Bug, is_on};
+use tenure_protocol::Revision;
+use tenure_protocol::mutants::{Bug, is_on};
 
 /// The position of a request in the order of arrival, over all connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::CallWork;
-use protocol::replica::TreeNews;
-use protocol::state::Answer;
-use protocol::version::Version;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::replica::TreeNews;
+use tenure_protocol::version::Version;
+use tenure_state::Answer;
 
 use crate::jaas::Users;
 use crate::wire::{FRAME_MAX, Password};

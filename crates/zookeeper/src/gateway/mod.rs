@@ -44,9 +44,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Answer, Query};
-use protocol::{Nanos, SessionId, UnixTime};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::{Nanos, SessionId, UnixTime};
+use tenure_state::{Answer, Query};
 
 use self::connection::{Arrival, ConnectionPhase, GatewayConnection};
 use self::freshness::{ArrivalTicket, FreshTickets};

@@ -33,10 +33,10 @@
 
 use std::time::Duration;
 
-use protocol::state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult};
-use protocol::text::{MAX_QUOTE, abridged};
-use protocol::wire::MAX_TREE_COMMAND;
-use protocol::{Revision, SessionId, state};
+use tenure_protocol::text::{MAX_QUOTE, abridged};
+use tenure_protocol::wire::MAX_TREE_COMMAND;
+use tenure_protocol::{Revision, SessionId};
+use tenure_state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult};
 
 use super::batch::{BatchLimits, NextSend, PendingWrite, RequestBatch};
 use super::connection::{Arrival, ClusterCall, ClusterCallOutcome, ConnectionPhase, GatewayConnection};
@@ -223,7 +223,7 @@ impl Gateway {
         &mut self,
         id: ConnectionId,
         connection: &mut GatewayConnection,
-        recorded: state::Connection,
+        recorded: tenure_state::Connection,
     ) -> bool {
         // The size limit for the first write: a whole command of the log, less the space for the caller's identities.
         let first_write = MAX_TREE_COMMAND - IDENTITIES_RESERVE;

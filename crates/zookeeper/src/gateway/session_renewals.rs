@@ -13,9 +13,9 @@
 
 use std::time::Duration;
 
-use protocol::Nanos;
-use protocol::mutants::{Bug, is_on};
-use protocol::profile::shortened;
+use tenure_protocol::Nanos;
+use tenure_protocol::mutants::{Bug, is_on};
+use tenure_protocol::profile::shortened;
 
 /// The renewals of one session.
 #[derive(Clone, Copy, Debug)]

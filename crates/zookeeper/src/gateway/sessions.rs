@@ -19,12 +19,12 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::bounds::MAX_RENEWED;
-use protocol::state::{self, Answer, ClientProcess, Connect, Operation, TokenHash, TreeOperation};
-use protocol::version::Version;
-use protocol::{Nanos, SessionId};
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Nanos, SessionId};
+use tenure_state::bounds::MAX_RENEWED;
+use tenure_state::{Answer, ClientProcess, Connect, Operation, TokenHash, TreeOperation};
 
 use super::connection::{ClusterCall, ConnectionPhase, GatewayConnection, GatewaySession};
 use super::session_renewals::SessionRenewals;
@@ -85,7 +85,7 @@ impl Gateway {
         (id, connection): (ConnectionId, &mut GatewayConnection),
         hello: ConnectRequest,
         mut lease: SessionRenewals,
-        current: state::Connection,
+        current: tenure_state::Connection,
     ) -> Result<(), HangUp> {
         self.refuse_if_client_is_ahead(&hello)?;
         // The session may have ended, or may have been resumed by another connection, in the meantime. Or the call has

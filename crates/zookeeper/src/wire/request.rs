@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use protocol::state::bounds::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
+use tenure_state::bounds::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
 
 use super::jute::{JuteReader, JuteWriter, Malformed};
 

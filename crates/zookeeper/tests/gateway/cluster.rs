@@ -12,15 +12,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use protocol::client::CallWork;
-use protocol::replica::TreeNews;
-use protocol::state::{Answer, ClusterChange, Command, State, TreeChange};
-use protocol::version::Version;
-use protocol::{ClusterTime, Nanos, Seq, SessionId, UnixTime};
-use zookeeper::wire::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::replica::TreeNews;
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterTime, Nanos, Seq, SessionId, UnixTime};
+use tenure_state::{Answer, ClusterChange, Command, State, TreeChange};
+use tenure_zookeeper::wire::{
     Code, ConnectRequest, EVENT_XID, Header, PING_XID, Reply, Request, WatchNotification, Welcome, op, take_frame,
 };
-use zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
+use tenure_zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
 
 /// The state, the gateways and their clients.
 pub struct Cluster {

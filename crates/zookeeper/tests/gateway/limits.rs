@@ -1,10 +1,10 @@
 //! Flow control, the limits of memory and sizes, and four-letter words.
 
 use bytes::BytesMut;
-use protocol::state::Caller;
-use protocol::state::bounds::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
-use zookeeper::wire::{Acl, Code, Create, FRAME_MAX, Reply, Request};
-use zookeeper::{Config, Service, acl};
+use tenure_state::Caller;
+use tenure_state::bounds::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
+use tenure_zookeeper::wire::{Acl, Code, Create, FRAME_MAX, Reply, Request};
+use tenure_zookeeper::{Config, Service, acl};
 
 use crate::cluster::{Cluster, Seen};
 use crate::messages::{auth, create, creation, get, set, watch};
@@ -150,7 +150,7 @@ fn a_large_znode_needs_the_setting() {
     let client = cluster.connect(0);
     cluster.ask(client, set("/", size)).unwrap();
     assert!(matches!(cluster.ask(client, get("/")), Ok(Reply::Data(Some(data), _)) if data.len() == size));
-    let mut restore = protocol::state::ImageRestorer::default();
+    let mut restore = tenure_state::ImageRestorer::default();
     cluster.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == cluster.state);
 }

@@ -1,9 +1,9 @@
 //! Logins by SASL and by certificates.
 
 use bytes::{Bytes, BytesMut};
-use zookeeper::sasl::SaslResponse;
-use zookeeper::wire::{Acl, Code, Create, Reply, Request};
-use zookeeper::{Config, ConnectionId, Input};
+use tenure_zookeeper::sasl::SaslResponse;
+use tenure_zookeeper::wire::{Acl, Code, Create, Reply, Request};
+use tenure_zookeeper::{Config, ConnectionId, Input};
 
 use crate::cluster::{Cluster, HELLO};
 use crate::messages::{auth, create, creation, get, watch};

@@ -4,8 +4,10 @@ use bytes::BytesMut;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use zookeeper::wire::{Code, ConnectRequest, Create, EVENT_XID, FRAME_MAX, Header, Reply, Request, op, take_frame};
-use zookeeper::{Config, ConnectionId};
+use tenure_zookeeper::wire::{
+    Code, ConnectRequest, Create, EVENT_XID, FRAME_MAX, Header, Reply, Request, op, take_frame,
+};
+use tenure_zookeeper::{Config, ConnectionId};
 
 use crate::cluster::{Cluster, HELLO};
 use crate::messages::{bytes, create, creation, get, int, long, requests, set};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use zookeeper::wire::{Acl, Create, Request, Watches, op};
+use tenure_zookeeper::wire::{Acl, Create, Request, Watches, op};
 
 pub fn creation(path: &str) -> Create {
     Create { op: op::CREATE, path: path.into(), data: None, acl: Acl::open(), flags: 0, ttl_ms: None }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::replica::TreeNews;
-use protocol::state::{Operation, TreeOperation};
-use zookeeper::wire::{Code, ConnectRequest, EVENT_XID, EventKind, Reply, Request, WatchNotification, Watches};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::replica::TreeNews;
+use tenure_state::{Operation, TreeOperation};
+use tenure_zookeeper::wire::{Code, ConnectRequest, EVENT_XID, EventKind, Reply, Request, WatchNotification, Watches};
 
 use crate::cluster::{Cluster, HELLO, READER, Seen, TIMEOUT, resume};
 use crate::messages::{auth, create, get, set, watch};

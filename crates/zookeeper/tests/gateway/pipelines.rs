@@ -3,7 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use zookeeper::wire::{Reply, Request};
+use tenure_zookeeper::wire::{Reply, Request};
 
 use crate::cluster::{Cluster, Seen};
 use crate::messages::{create, get, set, watch};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use protocol::SessionId;
-use protocol::client::CallWork;
-use protocol::profile::shortened;
-use protocol::state::{Answer, ClientProcess, Query};
-use zookeeper::Service;
-use zookeeper::wire::{Code, ConnectRequest, PING_XID, Reply, Request, Welcome};
+use tenure_protocol::SessionId;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::profile::shortened;
+use tenure_state::{Answer, ClientProcess, Query};
+use tenure_zookeeper::Service;
+use tenure_zookeeper::wire::{Code, ConnectRequest, PING_XID, Reply, Request, Welcome};
 
 use crate::cluster::{Cluster, HELLO, READER, Seen, TIMEOUT, resume};
 use crate::messages::{create, get, set, watch};

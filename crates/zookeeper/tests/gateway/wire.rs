@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use zookeeper::wire::{
+use tenure_zookeeper::wire::{
     Code, ConnectRequest, EVENT_XID, EventKind, FRAME_MAX, FrameError, Header, Malformed, Reply, Request, Stat,
     WatchNotification, Welcome, op, take_frame,
 };

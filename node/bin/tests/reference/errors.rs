@@ -1,7 +1,7 @@
 //! `docs/reference/errors.md`, from the error codes and `tenure help exit-codes`.
 
-use api::diagnostic::{CODES, Code};
-use cli::shell::exit::EXIT_CODES;
+use tenure_api::diagnostic::{CODES, Code};
+use tenure_cli::shell::exit::EXIT_CODES;
 
 use super::markdown::{code, inline, link, table};
 use super::{check, read};

@@ -1,7 +1,7 @@
 //! `docs/reference/http.md`, from the paths of `openapi.json`.
 
-use api::coordination::rights::KINDS;
 use serde_json::Value;
+use tenure_api::coordination::rights::KINDS;
 
 use super::check;
 use super::http_types::{self, DOCUMENT, description, entries, items, text, type_name};

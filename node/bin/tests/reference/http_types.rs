@@ -92,4 +92,4 @@ pub(super) fn text(value: &Value) -> &str {
 pub(super) const PAGE: &str = "http-types.md";
 
 pub(super) static DOCUMENT: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_str(api::openapi::TEXT).expect("it is JSON"));
+    LazyLock::new(|| serde_json::from_str(tenure_api::openapi::TEXT).expect("it is JSON"));

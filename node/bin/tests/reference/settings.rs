@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Arg, Args as _, Command};
-use protocol::profile::Profile;
+use tenure_protocol::profile::Profile;
 
 use super::flags::Flag;
 use super::markdown::{Markdown, code, table};

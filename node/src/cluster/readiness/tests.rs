@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
-use protocol::Incarnation;
-use protocol::state::{PeerView, Roster};
+use tenure_protocol::Incarnation;
+use tenure_state::{PeerView, Roster};
 
 use super::*;
 

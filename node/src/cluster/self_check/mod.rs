@@ -20,13 +20,13 @@ mod slowness;
 
 use std::time::{Duration, Instant};
 
-use actors::store::StoreHandle;
-use actors::{StatusReader, Traces};
-use membership::Membership;
-use protocol::Profile;
-use protocol::effects::Part;
-use protocol::worker::Input;
-use sdk::handler::exec;
+use tenure_actors::store::StoreHandle;
+use tenure_actors::{StatusReader, Traces};
+use tenure_membership::Membership;
+use tenure_protocol::Profile;
+use tenure_protocol::effects::Part;
+use tenure_protocol::worker::Input;
+use tenure_sdk::handler::exec;
 use tokio::sync::watch;
 
 use self::network::{NetworkCheck, Observation};

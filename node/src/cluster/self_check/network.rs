@@ -17,11 +17,11 @@
 
 use std::collections::BTreeMap;
 
-use actors::links::{FailingLink, LinkFault, PacketLoss, Peer, Troubles};
-use membership::{Member, MemberState, View};
-use protocol::effects::{Part, Role};
-use protocol::replica::Status;
-use protocol::{NodeId, Profile};
+use tenure_actors::links::{FailingLink, LinkFault, PacketLoss, Peer, Troubles};
+use tenure_membership::{Member, MemberState, View};
+use tenure_protocol::effects::{Part, Role};
+use tenure_protocol::replica::Status;
+use tenure_protocol::{NodeId, Profile};
 
 use super::{INTERVAL, with_hysteresis};
 use crate::cluster::gossip;
@@ -194,8 +194,8 @@ const UNLINKED_CHECKS: u32 = 10;
 mod tests {
     use std::sync::Arc;
 
-    use actors::links::LinkRole;
-    use protocol::{Epoch, Incarnation, Nanos};
+    use tenure_actors::links::LinkRole;
+    use tenure_protocol::{Epoch, Incarnation, Nanos};
 
     use super::*;
     use crate::cluster::member_tags::PART;
@@ -220,7 +220,7 @@ mod tests {
                 state: MemberState::Alive,
                 since: Nanos(0),
                 tags: Arc::new(
-                    (number <= 3).then(|| (PART.to_owned(), membership::VOTER.to_owned())).into_iter().collect(),
+                    (number <= 3).then(|| (PART.to_owned(), tenure_membership::VOTER.to_owned())).into_iter().collect(),
                 ),
                 rtt: None,
             };

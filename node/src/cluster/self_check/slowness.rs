@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use actors::store::CommitTimes;
-use protocol::Profile;
+use tenure_actors::store::CommitTimes;
+use tenure_protocol::Profile;
 
 use super::with_hysteresis;
 use crate::cluster::symptoms::SlowDisk;

@@ -7,8 +7,8 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use protocol::ClusterId;
-use protocol::files::StoredObject;
+use tenure_protocol::ClusterId;
+use tenure_protocol::files::StoredObject;
 
 use super::probes::PROBE;
 use super::{Store, TIMEOUT, object_name, parse_object_name, with_timeout};

@@ -30,13 +30,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::paths;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::ClusterId;
-use protocol::files::{FileId, FileRef, StoredObject};
-use protocol::text::{from_hex, hex};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::paths;
+use tenure_protocol::ClusterId;
+use tenure_protocol::files::{FileId, FileRef, StoredObject};
+use tenure_protocol::text::{from_hex, hex};
 use tokio::sync::watch;
 
 use self::backend::{KeyPages, StoreBackend, StoreFuture};

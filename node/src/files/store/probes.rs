@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::KnownMaster;
-use protocol::{ClusterId, NodeId};
+use tenure_actors::KnownMaster;
+use tenure_protocol::{ClusterId, NodeId};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::PathBuf;
 
-use protocol::files::FileRef;
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::files::FileRef;
 use tokio::task::spawn_blocking;
 
 /// A reader for content with a known length and hash. If the content differs from them, reading the last part fails.

@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::time::SystemTime;
 
-use protocol::NodeId;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use tenure_protocol::NodeId;
 
 use super::downloads::PART_MAX;
 use super::*;

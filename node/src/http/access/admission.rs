@@ -25,17 +25,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use platform::local_users::PeerUser;
-use protocol::access::{self, Access, NodeRequest, judge_effects};
-use protocol::state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
-use protocol::{SessionId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use security::audit;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::local_users::PeerUser;
+use tenure_protocol::access::{self, Access, NodeRequest, judge_effects};
+use tenure_protocol::{SessionId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_security::audit;
+use tenure_state::{Answer, Operation, Purge, TaskEffect, TaskFilter, TaskSpec, TokenHash};
 
 pub(crate) use super::holder::KnownTokens;
 use super::holder::{RequestPurpose, TokenHolder, unauthorized};
@@ -142,7 +142,7 @@ pub(crate) async fn admit(
 /// Returns true if the declaration of an endpoint lets the request pass without a token.
 fn is_public(request: &Request) -> bool {
     let is_browser = page::is_browser(request.headers());
-    api::routes::all().any(|route| route.admits(request.method(), request.uri().path(), is_browser))
+    tenure_api::routes::all().any(|route| route.admits(request.method(), request.uri().path(), is_browser))
 }
 
 fn purpose(request: &Request) -> RequestPurpose {

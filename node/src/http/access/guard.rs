@@ -13,13 +13,13 @@
 //! files of the web UI, nor for requests with the header `X-Same-Origin`, which the web UI sends. Another site cannot
 //! send that header, because a browser would first need the node's consent in a CORS preflight.
 
-use api::address::is_local;
-use api::cluster::monitoring;
-use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
+use tenure_api::address::is_local;
+use tenure_api::cluster::monitoring;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::http::server::auditing;
 use crate::http::server::entrance::NextLayer;

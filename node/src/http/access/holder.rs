@@ -31,16 +31,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use parking_lot::Mutex;
-use protocol::ClusterId;
-use protocol::access::Access;
-use protocol::state::bounds::MAX_TOKENS;
-use protocol::state::{TokenHash, TokenView};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::os::service_thread::vital;
-use security::{Keyring, Token};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::ClusterId;
+use tenure_protocol::access::Access;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::os::service_thread::vital;
+use tenure_security::{Keyring, Token};
+use tenure_state::bounds::MAX_TOKENS;
+use tenure_state::{TokenHash, TokenView};
 use tokio_util::sync::CancellationToken;
 
 use super::newcomers;

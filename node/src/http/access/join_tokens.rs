@@ -5,16 +5,16 @@
 
 use std::time::Duration;
 
-use api::access::join_tokens;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::types::{JoinToken, Schema, WantedJoinToken};
 use axum::http::HeaderMap;
-use protocol::effects::Part;
-use protocol::state::{NewJoinToken, Operation, TokenHash};
-use sdk::client::ClientInternals as _;
-use sdk::error::Error;
-use security::audit;
+use tenure_api::access::join_tokens;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::types::{JoinToken, Schema, WantedJoinToken};
+use tenure_protocol::effects::Part;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::error::Error;
+use tenure_security::audit;
+use tenure_state::{NewJoinToken, Operation, TokenHash};
 
 use super::admission;
 use crate::cluster::node_access::Presence;
@@ -62,7 +62,7 @@ async fn create(
 
     // The cluster stores only the hash of the token's secret. The response to this write is empty.
     let client = state.client(&headers);
-    let hash = TokenHash(security::token_hash(&token.secret()));
+    let hash = TokenHash(tenure_security::token_hash(&token.secret()));
     let wanted = NewJoinToken { hash, ttl };
     <()>::try_from(state.answer(client.write(Operation::CreateJoinToken(wanted))).await?).map_err(Error::from)?;
     let by = admission::client_name();

@@ -1,5 +1,5 @@
 //! The backend of a client with a token. It passes only allowed requests to the cluster, and returns only the names
-//! that the client may see. `protocol::access` decides both.
+//! that the client may see. `tenure_protocol::access` decides both.
 //!
 //! Suppose that a token is restricted to the prefix `photos/`, and its client cancels `t42`. That request names no task
 //! type, so this backend first reads the task's type, and passes the request on only if the type begins with `photos/`.
@@ -21,22 +21,22 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::access::{
+use tenure_actors::KeptSession;
+use tenure_protocol::access::{
     AccessRequest, CheckedRead, Forbidden, Unnamed, depends_on_job, judge, judge_job, judge_schedule, started_schedule,
 };
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::version::Version;
+use tenure_protocol::{JobId, NodeId, SessionId, TaskId};
+use tenure_sdk::client::{Backend, Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::outputs::{StoredAnswer, StoredQuestion};
+use tenure_sdk::tasks::{details, history};
+use tenure_state::{
     Answer, JobAction, JobQuery, JobRef, JobView, OpenSession, Operation, Query, RightOperation, ScheduleDetails,
 };
-use protocol::version::Version;
-use protocol::{JobId, NodeId, SessionId, TaskId};
-use sdk::client::{Backend, Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
-use sdk::tasks::{details, history};
 
 use super::holder::TokenHolder;
 
@@ -174,7 +174,7 @@ impl Limited {
 
     /// Returns an error unless the token allows submitting the task of this schedule.
     async fn check_schedule(&self, name: &str, timeout: Duration) -> Result<(), Error> {
-        let found = sdk::tasks::schedules::named(&self.client.clone().timeout(timeout), name).await?;
+        let found = tenure_sdk::tasks::schedules::named(&self.client.clone().timeout(timeout), name).await?;
         let access = &self.holder()?.access;
         // The schedule is judged as the client sees it, so a refusal quotes no other name.
         let visible: Vec<ScheduleDetails> = access.visible(Answer::ScheduleDetails(vec![found])).try_into()?;
@@ -224,7 +224,7 @@ impl Backend for Limited {
         self.client.backend().end(session);
     }
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         self.client.backend().host()
     }
 

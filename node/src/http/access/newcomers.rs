@@ -20,7 +20,7 @@ use std::time::Duration;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use parking_lot::Mutex;
-use platform::local_users::PeerUser;
+use tenure_platform::local_users::PeerUser;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {

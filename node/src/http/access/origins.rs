@@ -13,13 +13,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use api::address;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use protocol::effects::Part;
-use protocol::sorting::OrderBy as _;
+use tenure_api::address;
+use tenure_protocol::effects::Part;
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::{guard, newcomers};
 use crate::cluster::node_access::{NodeAccess, Presence};

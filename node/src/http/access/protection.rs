@@ -18,11 +18,11 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::address::UNIX;
-use api::diagnostic::{Code, Diagnostic};
-use api::{address, parse};
 use nix::ifaddrs::getifaddrs;
-use security::{HttpsServer, Keyring};
+use tenure_api::address::UNIX;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::{address, parse};
+use tenure_security::{HttpsServer, Keyring};
 
 use super::admission::{ClientAdmission, Exempt, KnownTokens};
 use crate::cluster::node_access::{NodeAccess, NodeIdentity};
@@ -152,7 +152,7 @@ pub(crate) fn bind(address: SocketAddr, may_serve_other_machines: bool) -> Resul
              or add --insecure if you trust the network",
         ));
     }
-    sdk::os::ports::listen(address).map_err(|error| match error.kind() {
+    tenure_sdk::os::ports::listen(address).map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             Diagnostic::new(Code::PortInUse, format!("cannot serve HTTP at {address}: the address is in use"))
                 .hint("check with `tenure status` if a node runs there, or choose another address with --http")
@@ -182,7 +182,7 @@ pub(crate) fn names(
     let mut names: BTreeSet<String> = addresses.iter().map(|address| address::host(address).to_owned()).collect();
     names.extend(further.iter().cloned());
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
-    if let Some(hostname) = platform::host_name() {
+    if let Some(hostname) = tenure_platform::host_name() {
         names.extend(hostname_in_peer_domains(&hostname, addresses));
         names.insert(hostname);
     }
@@ -229,8 +229,8 @@ mod tests {
     #[test]
     fn the_certificate_has_all_names_of_the_node() {
         let identity = NodeIdentity {
-            node: protocol::NodeId(1),
-            incarnation: protocol::Incarnation(1),
+            node: tenure_protocol::NodeId(1),
+            incarnation: tenure_protocol::Incarnation(1),
             cluster: "photos".into(),
             name: "n1".into(),
             link: "10.0.0.1:7400".parse().unwrap(),

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use protocol::state::TokenHash;
+use tenure_state::TokenHash;
 
 /// The tokens that a node has refused lately.
 #[derive(Default)]

@@ -13,11 +13,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
 use axum::body::{Body, BodyDataStream, Bytes, HttpBody as _};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::{StreamExt as _, stream};
-use sdk::error::Error;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_sdk::error::Error;
 
 use super::holder::{TokenHolder, unauthorized};
 use crate::http::server::streams;

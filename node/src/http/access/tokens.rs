@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use api::access::tokens;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{CreatedToken, NewToken, OwnAccess, RevokedToken, Schema, Token, Tokens};
 use axum::http::{HeaderMap, StatusCode};
-use protocol::access::{Access, ClientRole};
-use sdk::client::ClientInternals as _;
+use tenure_api::access::tokens;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{CreatedToken, NewToken, OwnAccess, RevokedToken, Schema, Token, Tokens};
+use tenure_protocol::access::{Access, ClientRole};
+use tenure_sdk::client::ClientInternals as _;
 
 use super::admission;
 use crate::http::HttpState;

@@ -1,13 +1,13 @@
 //! The routes that list, read and remove durable actors.
 
-use api::actors::actor;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::pages::PageQuery;
-use api::types::{Actor, ActorKinds, ActorTimer, Actors, JsonText, RemovedActor, Schema, millis};
 use axum::http::HeaderMap;
-use protocol::state::{ActorAction, ActorId, ActorOperation, Operation};
-use sdk::client::ClientInternals as _;
+use tenure_api::actors::actor;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::pages::PageQuery;
+use tenure_api::types::{Actor, ActorKinds, ActorTimer, Actors, JsonText, RemovedActor, Schema, millis};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{ActorAction, ActorId, ActorOperation, Operation};
 
 use crate::http::HttpState;
 use crate::http::server::editions;

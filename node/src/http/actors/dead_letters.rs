@@ -1,12 +1,12 @@
 //! The routes under `/v1/dead-letters`. A *dead letter* is a message for a durable actor that was set aside because it
 //! kept failing. An operator can list dead letters, and retry or remove them.
 
-use api::actors::dead_letters;
-use api::endpoint::{Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::types::{ChangedDeadLetters, DeadLetters, Schema, WantedDeadLetters};
 use axum::http::HeaderMap;
-use protocol::MessageId;
+use tenure_api::actors::dead_letters;
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::types::{ChangedDeadLetters, DeadLetters, Schema, WantedDeadLetters};
+use tenure_protocol::MessageId;
 
 use crate::http::HttpState;
 use crate::http::server::body::{counted, shapes};

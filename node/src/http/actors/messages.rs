@@ -15,17 +15,17 @@
 
 use std::time::{Duration, Instant};
 
-use api::actors::messages;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{ActorReply, NewMessage, Schema, SentMessage};
 use axum::http::{HeaderMap, StatusCode};
-use protocol::state::{
+use tenure_api::actors::messages;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{ActorReply, NewMessage, Schema, SentMessage};
+use tenure_sdk::actors::{ActorKind, Call};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{
     ActorAction, ActorId, ActorKindView, ActorOperation, ActorQuery, Operation, Query, SetId, SetRange,
 };
-use sdk::actors::{ActorKind, Call};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
 
 use crate::http::HttpState;
 use crate::http::access::admission;

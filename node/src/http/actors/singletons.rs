@@ -1,13 +1,13 @@
 //! The route `/v1/singletons`.
 
-use api::actors::singletons;
-use api::pages::PageQuery;
-use api::types::{Schema, Singleton, Singletons};
 use axum::http::HeaderMap;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::state::ActorKindView;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::actors::singletons;
+use tenure_api::pages::PageQuery;
+use tenure_api::types::{Schema, Singleton, Singletons};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_state::ActorKindView;
 
 use crate::http::HttpState;
 use crate::http::server::input::WantedPage;

@@ -20,19 +20,19 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actors::store::backup::{Description, Encoder};
-use api::cluster::status::{self, BackupQuery};
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use protocol::archive::{ArchiveStats, BackupCheck, BackupCursor, FilePart};
-use protocol::replica::FROZEN_STATE_TIMEOUT;
-use protocol::state::{FrozenId, FrozenState, Query};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use security::audit;
+use tenure_actors::store::backup::{Description, Encoder};
+use tenure_api::cluster::status::{self, BackupQuery};
+use tenure_protocol::archive::{ArchiveStats, BackupCheck, BackupCursor, FilePart};
+use tenure_protocol::replica::FROZEN_STATE_TIMEOUT;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_security::audit;
+use tenure_state::{FrozenId, FrozenState, Query};
 use tokio::time::Instant;
 
 use super::status::not_running;
@@ -56,7 +56,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) 
     let description = Description {
         cluster: state.node.identity().cluster.clone(),
         cluster_id: status.cluster,
-        unix_ms: actors::unix_ms(),
+        unix_ms: tenure_actors::unix_ms(),
         meta,
         contents,
     };

@@ -10,16 +10,16 @@
 
 use std::time::{Duration, SystemTime};
 
-use api::cluster::events::{EventsQuery, LIST};
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{ClusterEvent, ClusterEvents, EventPlace, Schema};
 use axum::http::HeaderMap;
 use axum::response::sse::Event;
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
-use protocol::events::{self, EventId, EventPage};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::tasks::schedules::unix_time;
+use tenure_api::cluster::events::{EventsQuery, LIST};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{ClusterEvent, ClusterEvents, EventPlace, Schema};
+use tenure_protocol::events::{self, EventId, EventPage};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::tasks::schedules::unix_time;
 
 use crate::cluster::node_access::{Member, name_of};
 use crate::http::HttpState;

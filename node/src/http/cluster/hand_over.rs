@@ -10,14 +10,14 @@
 
 use std::time::{Duration, Instant};
 
-use api::cluster::roster::{self, HandOver, HandOverQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::text::counted;
 use axum::http::HeaderMap;
-use protocol::NodeId;
-use protocol::files::{Backlog, MaintenancePass};
-use protocol::state::{Operation, RosterChange};
+use tenure_api::cluster::roster::{self, HandOver, HandOverQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::text::counted;
+use tenure_protocol::NodeId;
+use tenure_protocol::files::{Backlog, MaintenancePass};
+use tenure_state::{Operation, RosterChange};
 
 use super::roster::Aim;
 use crate::cluster::node_access::Presence;

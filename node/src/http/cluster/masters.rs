@@ -7,13 +7,13 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use api::cluster::status;
-use api::types::{Masters, PastMaster, Schema, millis};
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
-use protocol::access::NodeRequest;
-use protocol::effects::Part;
-use protocol::{Epoch, NodeId};
+use tenure_api::cluster::status;
+use tenure_api::types::{Masters, PastMaster, Schema, millis};
+use tenure_protocol::access::NodeRequest;
+use tenure_protocol::effects::Part;
+use tenure_protocol::{Epoch, NodeId};
 
 use crate::cluster::node_access::name_of;
 use crate::http::HttpState;

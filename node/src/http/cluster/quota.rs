@@ -1,14 +1,14 @@
 //! The routes under `/v1/quota`: the memory that all data, or the data of one prefix, may take, and how much of it is
 //! taken.
 
-use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{NewQuota, PrefixQuota, Quota};
 use axum::http::HeaderMap;
-use protocol::state::{Capacity, Query, Resource};
-use sdk::client::ClientInternals as _;
-use security::audit;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{NewQuota, PrefixQuota, Quota};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_security::audit;
+use tenure_state::{Capacity, Query, Resource};
 
 use crate::http::HttpState;
 use crate::http::access::admission;

@@ -16,20 +16,22 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::cluster::roster;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{Founded, RemoveNodeQuery, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
 use axum::http::HeaderMap;
-use protocol::access::NodeRequest;
-use protocol::founding::BootstrapWait;
-use protocol::state::{
+use tenure_api::cluster::roster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{
+    Founded, RemoveNodeQuery, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short,
+};
+use tenure_protocol::access::NodeRequest;
+use tenure_protocol::founding::BootstrapWait;
+use tenure_protocol::{ClusterId, NodeId};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::error::Error;
+use tenure_security::audit;
+use tenure_state::{
     Answer as StateAnswer, JoinedWorker, MAX_VOTERS, Operation, Query, Roster, RosterChange, RosterView, WorkerView,
 };
-use protocol::{ClusterId, NodeId};
-use sdk::client::ClientInternals as _;
-use sdk::error::Error;
-use security::audit;
 
 use super::status::not_running;
 use crate::cluster::node_access::{Member, Presence, name_of};

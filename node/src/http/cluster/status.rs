@@ -10,19 +10,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::cluster::status::{self, MembersQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::types;
-use api::types::{ArchiveStatus, Counts, Fetching, Master, Members, MemoryStatus, Schema, Status, Unready, WaitsFor};
 use axum::http::HeaderMap;
 use futures_util::StreamExt as _;
-use protocol::effects::Part;
-use protocol::sorting::{CollectTree as _, OrderBy as _};
-use protocol::state::archive::ArchiveStats;
-use protocol::state::{Answer as StateAnswer, KindPause, Query, Summary, WorkerView};
-use protocol::{ClusterId, ClusterTime, NodeId, replica};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::cluster::nodes::NodeEvent;
+use tenure_api::cluster::status::{self, MembersQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types;
+use tenure_api::types::{
+    ArchiveStatus, Counts, Fetching, Master, Members, MemoryStatus, Schema, Status, Unready, WaitsFor,
+};
+use tenure_protocol::effects::Part;
+use tenure_protocol::sorting::{CollectTree as _, OrderBy as _};
+use tenure_protocol::{ClusterId, ClusterTime, NodeId, replica};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::cluster::nodes::NodeEvent;
+use tenure_state::archive::ArchiveStats;
+use tenure_state::{Answer as StateAnswer, KindPause, Query, Summary, WorkerView};
 
 use crate::cluster::alarms::Alarms;
 use crate::cluster::node_access::{Member, Presence, name_of};

@@ -1,11 +1,11 @@
 //! `GET /v1/counters`: the list of counters.
 
-use api::coordination::counters::{self, CountersQuery};
-use api::types::{Counter, Counters, Schema};
 use axum::http::HeaderMap;
-use protocol::state::{Counted, Query};
-use sdk::client::ClientInternals as _;
-use sdk::error::Error;
+use tenure_api::coordination::counters::{self, CountersQuery};
+use tenure_api::types::{Counter, Counters, Schema};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::error::Error;
+use tenure_state::{Counted, Query};
 
 use crate::http::HttpState;
 use crate::http::server::routes::{HandlerResult, Routes};

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::Fence;
-use protocol::state::{Holder, RightId, RightKind};
-use protocol::text::abridged;
-use sdk::client::Client;
-use sdk::coordination::watch::page;
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::Fence;
+use tenure_protocol::text::abridged;
+use tenure_sdk::client::Client;
+use tenure_sdk::coordination::watch::page;
+use tenure_sdk::error::Error;
+use tenure_state::{Holder, RightId, RightKind};
 
 use crate::http::HttpState;
 

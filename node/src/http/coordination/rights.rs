@@ -27,26 +27,26 @@
 
 use std::time::Duration;
 
-use api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody, Upload};
-use api::types;
-use api::types::{
-    Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema, Waiter,
-    encoded, given, millis,
-};
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::FutureExt as _;
-use protocol::state::{
+use tenure_api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody, Upload};
+use tenure_api::types;
+use tenure_api::types::{
+    Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema, Waiter,
+    encoded, given, millis,
+};
+use tenure_protocol::{ClaimId, Fence, Revision, SessionId};
+use tenure_sdk::client::{Client, ClientInternals as _, long};
+use tenure_sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, forget as forget_all, release, written};
+use tenure_sdk::coordination::watch::{changed_page, page};
+use tenure_sdk::error::Error;
+use tenure_state::{
     Add, Answer as StateAnswer, ClaimState, Claimed, Counted, CounterOperation, Grant, IdempotentWrite, Mode,
     Operation, Query as Question, RightId, RightKind, RightLine, RightOperation, RightView,
 };
-use protocol::{ClaimId, Fence, Revision, SessionId};
-use sdk::client::{Client, ClientInternals as _, long};
-use sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, forget as forget_all, release, written};
-use sdk::coordination::watch::{changed_page, page};
-use sdk::error::Error;
 
 use super::refusals::explained;
 use super::right_watch::{self, EventFormat};
@@ -126,7 +126,7 @@ async fn claim_with_key(
     key: IdempotencyKey,
     ClaimRequest { right, session, mode, value, timeout }: ClaimRequest,
 ) -> HandlerResult<(ClaimId, ClaimState)> {
-    let new = protocol::state::Claim { right: right.clone(), session, mode, value, wait: timeout != WaitLimit::None };
+    let new = tenure_state::Claim { right: right.clone(), session, mode, value, wait: timeout != WaitLimit::None };
     let result = idempotency::execute(client, Some(key), IdempotentWrite::Right(RightOperation::Claim(new))).await?;
     // An earlier try has withdrawn the claim at its time limit.
     if matches!((&result, timeout), (Err(Error::NotHeld { .. }), WaitLimit::UpTo(_))) {

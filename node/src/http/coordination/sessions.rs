@@ -5,20 +5,20 @@
 
 use std::time::{Duration, Instant};
 
-use api::coordination::sessions::{self, EndSessionQuery, SessionsQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::keys::kv::CLUSTER_ID;
-use api::types::{
+use axum::http::{HeaderMap, StatusCode};
+use tenure_api::coordination::sessions::{self, EndSessionQuery, SessionsQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::keys::kv::CLUSTER_ID;
+use tenure_api::types::{
     ClientProcess, EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions,
     millis,
 };
-use axum::http::{HeaderMap, StatusCode};
-use protocol::SessionId;
-use protocol::profile::shortened;
-use protocol::state::{self, About, ClientEnd, OpenSession, Operation, Query, SessionView};
-use sdk::client::ClientInternals as _;
-use sdk::error::Error;
+use tenure_protocol::SessionId;
+use tenure_protocol::profile::shortened;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::error::Error;
+use tenure_state::{About, ClientEnd, OpenSession, Operation, Query, SessionView};
 
 use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
@@ -48,7 +48,7 @@ async fn open(
     let ttl = new.ttl_ms.map_or_else(|| client.profile().application_session(), Duration::from_millis);
     let label = if new.label.is_empty() { UNLABELLED.to_owned() } else { new.label };
     let about = About { label: admission::session_label(label), ..About::default() };
-    let process = new.process.map(|ClientProcess { host, pid }| state::ClientProcess { host, pid });
+    let process = new.process.map(|ClientProcess { host, pid }| tenure_state::ClientProcess { host, pid });
     let id = state.answer(client.open_session(OpenSession { ttl, about }, process)).await?;
     let opened = OpenedSession {
         schema: Schema,
@@ -94,7 +94,8 @@ pub(super) async fn processes(
         return Vec::new();
     }
     let client = state.node.client().timeout(state.client(headers).call_timeout()).stale();
-    let found: Result<Vec<Option<state::ClientProcess>>, Error> = client.read_as(Query::Processes(sessions)).await;
+    let found: Result<Vec<Option<tenure_state::ClientProcess>>, Error> =
+        client.read_as(Query::Processes(sessions)).await;
     found.unwrap_or_else(|_| vec![None; count]).into_iter().map(|process| process.map(ClientProcess::from)).collect()
 }
 
@@ -160,7 +161,7 @@ fn valid_for(ttl: Duration) -> u64 {
 
 /// Reads the id of a session, such as `s42`.
 pub(crate) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
-    api::parse::session(text).map_err(|why| Diagnostic::new(Code::Usage, why))
+    tenure_api::parse::session(text).map_err(|why| Diagnostic::new(Code::Usage, why))
 }
 
 /// Label of a session without a label.

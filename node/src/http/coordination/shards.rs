@@ -13,16 +13,16 @@
 //! * Every change of a member can be repeated. A repeated request to leave finds that the session is not a member, so
 //!   such a session gets an empty membership instead of an error.
 
-use api::coordination::shards::{self, ShardsQuery};
-use api::endpoint::{Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::types::{NewShardMember, ReleaseShards, Schema, ShardMembership, ShardSet, ShardSets};
 use axum::http::HeaderMap;
-use protocol::state::{Holding, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery};
-use protocol::{Fence, Revision, SessionId};
-use sdk::client::{Client, ClientInternals as _, long};
-use sdk::coordination::shards::look;
-use sdk::error::Error;
+use tenure_api::coordination::shards::{self, ShardsQuery};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::types::{NewShardMember, ReleaseShards, Schema, ShardMembership, ShardSet, ShardSets};
+use tenure_protocol::{Fence, Revision, SessionId};
+use tenure_sdk::client::{Client, ClientInternals as _, long};
+use tenure_sdk::coordination::shards::look;
+use tenure_sdk::error::Error;
+use tenure_state::{Holding, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery};
 
 use super::rights::WAIT_MAX;
 use crate::http::HttpState;

@@ -9,13 +9,13 @@
 
 use std::time::{Duration, Instant};
 
-use api::keys::folders::{self, FoldersQuery};
-use api::types::{Level, LevelEntry};
 use axum::http::HeaderMap;
-use protocol::state::Value;
-use protocol::state::bounds::MAX_PATH;
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::keys::folders::{self, FoldersQuery};
+use tenure_api::types::{Level, LevelEntry};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::Value;
+use tenure_state::bounds::MAX_PATH;
 
 use super::kv::document;
 use crate::http::HttpState;

@@ -5,14 +5,14 @@
 //! first try, which it gets from `GET /v1/idempotency`. The write is then refused if the key may have been forgotten
 //! since that revision, instead of being executed a second time.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::idempotency::{self, Idempotency, SINCE};
 use axum::http::HeaderMap;
-use protocol::Revision;
-use protocol::state::bounds::MAX_KEY;
-use protocol::state::{Answer as StateAnswer, Idempotent, IdempotentWrite, Operation};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::idempotency::{self, Idempotency, SINCE};
+use tenure_protocol::Revision;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::bounds::MAX_KEY;
+use tenure_state::{Answer as StateAnswer, Idempotent, IdempotentWrite, Operation};
 
 use crate::http::HttpState;
 use crate::http::access::admission;

@@ -6,23 +6,21 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::keys::tree::{self, TreeQuery};
-use api::types::{
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::keys::tree::{self, TreeQuery};
+use tenure_api::types::{
     Encoding, ImportedTreeKey, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult,
     TreeTransaction, TreeTransactionStep, encoded, given, millis,
 };
-use axum::http::HeaderMap;
-use bytes::Bytes;
-use protocol::state::{
-    AccessList, Caller, ImportedKey, Life, PathView, Stat, Stepped, TreeFault, TreeResult, TreeStep,
-};
-use protocol::text::{MAX_QUOTE, abridged};
-use protocol::{Revision, UnixTime};
-use sdk::keys::tree::Tree;
-use zookeeper::acl;
-use zookeeper::wire::Acl;
+use tenure_protocol::text::{MAX_QUOTE, abridged};
+use tenure_protocol::{Revision, UnixTime};
+use tenure_sdk::keys::tree::Tree;
+use tenure_state::{AccessList, Caller, ImportedKey, Life, PathView, Stat, Stepped, TreeFault, TreeResult, TreeStep};
+use tenure_zookeeper::acl;
+use tenure_zookeeper::wire::Acl;
 
 use crate::http::HttpState;
 use crate::http::coordination::sessions;

@@ -1,6 +1,6 @@
 //! The metrics of durable actors, singletons and sets of shards.
 
-use protocol::state::{ActorKindView, SetLine, StateStats};
+use tenure_state::{ActorKindView, SetLine, StateStats};
 
 use super::exposition::MetricsPage;
 

@@ -11,7 +11,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use protocol::replica::Durations;
+use tenure_protocol::replica::Durations;
 
 use super::catalog::Metric;
 

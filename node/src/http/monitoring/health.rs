@@ -2,11 +2,11 @@
 //! The control plane is the thread of the actors that run consensus, the master and the worker. `readiness.rs` contains
 //! the conditions for readiness.
 
-use api::cluster::monitoring::{self, HealthQuery};
-use api::diagnostic::{Code, Diagnostic};
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use tenure_api::cluster::monitoring::{self, HealthQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::cluster::readiness;
 use crate::cluster::readiness::ReadinessCheck;

@@ -8,14 +8,14 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use api::cluster::history;
-use api::types::{Activity, ActivitySample, Schema, millis};
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
-use protocol::access::NodeRequest;
-use protocol::effects::Part;
-use protocol::state::{self, Query, Summary};
-use sdk::client::{ClientInternals as _, polling};
+use tenure_api::cluster::history;
+use tenure_api::types::{Activity, ActivitySample, Schema, millis};
+use tenure_protocol::access::NodeRequest;
+use tenure_protocol::effects::Part;
+use tenure_sdk::client::{ClientInternals as _, polling};
+use tenure_state::{Query, Summary};
 
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -67,7 +67,7 @@ pub(crate) async fn record(state: HttpState) {
 /// Returns the totals for a [`MetricsSample`]. Like the status, they need no quorum.
 async fn totals(state: &HttpState) -> Option<Summary> {
     match state.node.client().timeout(TIMEOUT).read_stale(Query::Totals).await {
-        Ok(state::Answer::Totals { summary, suspensions }) => Some(without_suspensions(summary, suspensions)),
+        Ok(tenure_state::Answer::Totals { summary, suspensions }) => Some(without_suspensions(summary, suspensions)),
         _ => None,
     }
 }
@@ -77,7 +77,7 @@ fn without_suspensions(summary: Summary, suspensions: u64) -> Summary {
 }
 
 /// Returns true if the node has a master, and no log of its own.
-fn is_worker(status: &protocol::replica::Status) -> bool {
+fn is_worker(status: &tenure_protocol::replica::Status) -> bool {
     status.part == Part::Outside && status.master_fresh
 }
 
@@ -126,7 +126,7 @@ const START_POLL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
-    use protocol::Revision;
+    use tenure_protocol::Revision;
 
     use super::*;
 

@@ -16,17 +16,17 @@ use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::cluster::monitoring;
-use api::types::ClusterProblems;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
-use protocol::ClusterTime;
-use protocol::effects::Part;
-use protocol::replica::{Stats, Status, TaskTimes};
-use protocol::state::archive::ArchiveStats;
-use protocol::state::{LimitView, PrefixQuota, Room, StateStats, TokenView};
-use sdk::error::Error;
-use sdk::tasks::schedules;
+use tenure_api::cluster::monitoring;
+use tenure_api::types::ClusterProblems;
+use tenure_protocol::ClusterTime;
+use tenure_protocol::effects::Part;
+use tenure_protocol::replica::{Stats, Status, TaskTimes};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::schedules;
+use tenure_state::archive::ArchiveStats;
+use tenure_state::{LimitView, PrefixQuota, Room, StateStats, TokenView};
 
 use super::catalog::Metric;
 use super::exposition::MetricsPage;
@@ -65,7 +65,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     page.gauge("process_start_time_seconds", state.started_s);
     page.gauge("tenure_last_backup_seconds", state.last_backup_s.load(Ordering::Relaxed));
     if page.begin("tenure_audit_lines_dropped_total") {
-        page.sample("tenure_audit_lines_dropped_total", &[], security::audit::dropped());
+        page.sample("tenure_audit_lines_dropped_total", &[], tenure_security::audit::dropped());
     }
     if let Some(Stats { state: state_stats, tasks: task_times }) = stats {
         let stats = restrict_to_prefix(&state, state_stats).await;
@@ -141,7 +141,7 @@ async fn visible_rows<T>(all: &[T], read: impl Future<Output = Result<Vec<T>, Er
 }
 
 fn add_status(page: &mut MetricsPage, status: &Status) {
-    let is_master = status.role == protocol::effects::Role::Leader && status.master_fresh;
+    let is_master = status.role == tenure_protocol::effects::Role::Leader && status.master_fresh;
     page.gauge("tenure_epoch", status.epoch.0);
     page.gauge("tenure_is_master", u64::from(is_master));
     page.gauge("tenure_has_master", u64::from(status.master_fresh));
@@ -251,7 +251,7 @@ fn add_prefixes(page: &mut MetricsPage, prefixes: &[PrefixQuota]) {
 
 /// Adds the tokens that will expire. A request with a prefix sees only the tokens within that prefix.
 fn add_tokens(page: &mut MetricsPage, tokens: &[TokenView]) {
-    let (metric, now) = ("tenure_token_expiry_seconds", security::unix_time());
+    let (metric, now) = ("tenure_token_expiry_seconds", tenure_security::unix_time());
     if page.begin(metric) {
         for TokenView { name, access, left } in tokens.iter().filter(|token| admission::covers(&token.access.prefix)) {
             if let Some(left) = left.filter(|left| !left.is_zero()) {

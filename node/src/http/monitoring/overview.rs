@@ -1,8 +1,8 @@
 //! The routes that introduce the interface: the overview at `/`, and `/openapi.json`.
 
-use api::cluster::monitoring;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Redirect};
+use tenure_api::cluster::monitoring;
 
 use super::page;
 use crate::cluster::node_access::NodeIdentity;
@@ -40,5 +40,5 @@ async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerR
 }
 
 async fn description(_: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult {
-    Ok(([(header::CONTENT_TYPE, "application/json")], api::openapi::TEXT).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/json")], tenure_api::openapi::TEXT).into_response())
 }

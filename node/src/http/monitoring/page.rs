@@ -11,11 +11,11 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 
-use api::cluster::monitoring;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use tenure_api::cluster::monitoring;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
 
 use crate::http::HttpState;
 use crate::http::access::origins;

@@ -1,8 +1,8 @@
 //! The metrics of resources: the sums over all workers, and the amounts of a bounded number of workers.
 
-use protocol::state::Resources;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_state::Resources;
 
 use super::exposition::MetricsPage;
 use super::workers::CachedWorkers;

@@ -1,6 +1,6 @@
 //! The metrics of schedules.
 
-use protocol::state::ScheduleRuns;
+use tenure_state::ScheduleRuns;
 
 use super::exposition::MetricsPage;
 

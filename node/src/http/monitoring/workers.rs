@@ -1,9 +1,9 @@
 //! The nodes and external workers of the cluster, read once for all parts of a request.
 
-use protocol::state::{PauseView, WorkerView};
-use sdk::client::Client;
-use sdk::error::Error;
-use sdk::tasks::outside;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::outside;
+use tenure_state::{PauseView, WorkerView};
 use tokio::sync::OnceCell;
 
 /// The workers, which the first caller reads. If that read fails or exceeds its time limit, the next caller reads them.

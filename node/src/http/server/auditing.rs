@@ -1,4 +1,4 @@
-//! The lines of the [audit log](security::audit) for commands, for the orders of operators, and for refused requests.
+//! The lines of the [audit log](tenure_security::audit) for commands, for the orders of operators, and for refused requests.
 //!
 //! The audit log records who has run a command (a task that runs a program) or stopped work. The SDK client that serves
 //! an HTTP request calls `witness` before each call to the cluster. It later passes the call's result to the function
@@ -11,16 +11,16 @@
 //!
 //! * A call that the cluster may have executed has its lines, even if the HTTP client has closed its connection.
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::http::{Method, Uri};
-use protocol::TaskId;
-use protocol::access::runs_commands;
-use protocol::client::CallWork;
-use protocol::state::{Answer, JobAction, Operation, PauseOperation, ScheduleOperation, ScheduleOrder};
-use protocol::text::abridged;
-use sdk::client::OnResult;
-use sdk::error::Error;
-use security::audit::{self, AuditEvent};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::runs_commands;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::text::abridged;
+use tenure_sdk::client::OnResult;
+use tenure_sdk::error::Error;
+use tenure_security::audit::{self, AuditEvent};
+use tenure_state::{Answer, JobAction, Operation, PauseOperation, ScheduleOperation, ScheduleOrder};
 
 use crate::http::access::{admission, newcomers};
 

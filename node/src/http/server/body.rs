@@ -10,11 +10,11 @@ mod long_texts;
 mod shape;
 pub(crate) mod shapes;
 
-use api::diagnostic::Diagnostic;
-use api::endpoint::{UnparsedBody, unescaped_path};
-use api::parse;
 use axum::http::{HeaderMap, HeaderName};
 use serde::de::DeserializeOwned;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::endpoint::{UnparsedBody, unescaped_path};
+use tenure_api::parse;
 
 pub(crate) use self::completion::{Completion, first_effects};
 use self::shape::Shape;

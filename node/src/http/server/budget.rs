@@ -14,10 +14,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tenure_api::diagnostic::{Code, Diagnostic};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::streams;

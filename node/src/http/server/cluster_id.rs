@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
-use api::client::{ANY_CLUSTER, ONLY_CLUSTER};
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::kv::CLUSTER_ID;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse as _, Response};
-use protocol::ClusterId;
+use tenure_api::client::{ANY_CLUSTER, ONLY_CLUSTER};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::kv::CLUSTER_ID;
+use tenure_protocol::ClusterId;
 
 use super::entrance::NextLayer;
 use super::explain::timeout_of;

@@ -3,8 +3,8 @@
 //! An *edition* is a hash of an object. A client reads it with the object, and sends it back in the header `If-Match`.
 //! The replicated state then refuses the change if the object has another edition.
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::http::{HeaderMap, header};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// Returns an edition for a response. It is a string, because JavaScript would round the number.
 pub(crate) fn text(edition: u64) -> String {

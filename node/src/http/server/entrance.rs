@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::is_text;
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::is_text;
 
 use super::router::HttpRouter;
 use super::{cluster_id, panics, stale, streams, time_limit};

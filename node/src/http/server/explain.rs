@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use api::tasks::parent;
 use axum::http::{HeaderMap, HeaderName};
 use futures_util::future::BoxFuture;
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::slot::Slot;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::parent;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::slot::Slot;
 
 use super::{auditing, stale};
 use crate::http::HttpState;

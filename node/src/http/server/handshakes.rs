@@ -14,11 +14,11 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic, ErrorReason};
-use api::problem;
-use api::problem::ONLY_HTTPS;
 use parking_lot::Mutex;
-use security::{HttpsServer, HttpsStream};
+use tenure_api::diagnostic::{Code, Diagnostic, ErrorReason};
+use tenure_api::problem;
+use tenure_api::problem::ONLY_HTTPS;
+use tenure_security::{HttpsServer, HttpsStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -98,7 +98,7 @@ const REQUEST_MAX: u64 = 64 * 1024;
 
 #[cfg(test)]
 mod tests {
-    use security::HttpsClient;
+    use tenure_security::HttpsClient;
 
     use super::*;
     use crate::fixtures::keyring;

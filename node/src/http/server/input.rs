@@ -1,10 +1,10 @@
 //! Parts of requests that several groups of routes read in the same way: ids, small bodies and pages.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::pages::PageQuery;
-use protocol::SessionId;
 use serde::de::DeserializeOwned;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::pages::PageQuery;
+use tenure_protocol::SessionId;
 
 use super::body;
 

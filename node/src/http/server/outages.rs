@@ -10,13 +10,13 @@
 use std::future::pending;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
 use axum::http::HeaderMap;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::Query;
-use sdk::client::ClientInternals as _;
-use sdk::error::Error;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::error::Error;
+use tenure_state::Query;
 use tokio::sync::watch;
 
 use super::stale;

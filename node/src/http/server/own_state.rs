@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use protocol::state::State;
+use tenure_state::State;
 use tokio::sync::oneshot;
 
 use crate::http::HttpState;
 
 impl HttpState {
-    /// Runs `read` as an [`actors::Inspection`]. `None` if this node does not hold the log, or does not respond in
+    /// Runs `read` as an [`tenure_actors::Inspection`]. `None` if this node does not hold the log, or does not respond in
     /// time.
     ///
     /// No token limits `read`. The caller shows the result only to a request that may see it.

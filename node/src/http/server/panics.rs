@@ -5,10 +5,10 @@
 
 use std::panic::AssertUnwindSafe;
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use super::entrance::NextLayer;
 

@@ -1,6 +1,6 @@
 //! Converts errors into HTTP responses.
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// Adds the name of the missing object to a `not-found` error. `kind` is the sort of object, such as `limit`. Other
 /// errors stay as they are.

@@ -8,16 +8,16 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::unescaped_text;
-use api::keys::kv::CLUSTER_ID;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::Request;
 use axum::http::header::Entry;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::BoxFuture;
-use protocol::state::RightKind;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::unescaped_text;
+use tenure_api::keys::kv::CLUSTER_ID;
+use tenure_state::RightKind;
 
 use super::auditing;
 use super::upload::Upload;

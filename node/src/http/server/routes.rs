@@ -15,15 +15,15 @@ use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use api::client::RawResponse;
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Endpoint, Input, PathParameters, Route};
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, IntoResponseParts, Response};
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use protocol::sorting::CollectTree as _;
 use serde::Serialize;
+use tenure_api::client::RawResponse;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Endpoint, Input, PathParameters, Route};
+use tenure_protocol::sorting::CollectTree as _;
 
 use super::router::{HandlerFuture, HttpRouter, RouteHandler, RouteTarget, RoutedRequest};
 use crate::http::HttpState;
@@ -77,13 +77,16 @@ impl Routes {
     ///
     /// # Panics
     ///
-    /// If an endpoint has no handler, or is missing in [`api::routes::all`].
+    /// If an endpoint has no handler, or is missing in [`tenure_api::routes::all`].
     pub(crate) fn finish(self) -> HttpRouter {
         let name = |route: &Route| format!("{} {}", route.method, route.path);
-        let declared: BTreeSet<_> = api::routes::all().map(name).collect_tree();
+        let declared: BTreeSet<_> = tenure_api::routes::all().map(name).collect_tree();
         let served: BTreeSet<_> = self.served.iter().map(name).collect_tree();
         let unmatched: Vec<_> = declared.symmetric_difference(&served).collect();
-        assert!(unmatched.is_empty(), "these endpoints lack a handler, or their line in `api::routes`: {unmatched:?}");
+        assert!(
+            unmatched.is_empty(),
+            "these endpoints lack a handler, or their line in `tenure_api::routes`: {unmatched:?}"
+        );
         HttpRouter::new(self.paths)
     }
 

@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::signpost::{Directions, Signpost};
-use platform::local_users;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::signpost::{Directions, Signpost};
+use tenure_platform::local_users;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;

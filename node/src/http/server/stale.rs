@@ -10,14 +10,14 @@
 
 use std::collections::BTreeMap;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::is_set;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::stream;
 use serde_json::value::RawValue;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::is_set;
 
 use super::budget::Budget;
 use super::entrance::NextLayer;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::header;
@@ -14,8 +13,9 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _};
-use sdk::os::open_files;
 use serde::Serialize;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::os::open_files;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::client::RATE_MIN;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::millis;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
+use tenure_api::client::RATE_MIN;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::millis;
 
 use super::entrance::NextLayer;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::tree;
-use api::types::BODY_MAX;
 use axum::body::{Body, BodyDataStream, Bytes, HttpBody as _};
 use futures_util::StreamExt as _;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::tree;
+use tenure_api::types::BODY_MAX;
 
 use super::budget::{Budget, Reservation, SMALL_REQUEST};
 
@@ -83,7 +83,7 @@ impl<'a> Upload<'a> {
 }
 
 /// The greatest size of a request that imports a tree of keys, in bytes. It is enough for the largest znode in base64.
-const IMPORT_MAX: usize = protocol::wire::MAX_TREE_VALUE / 2 * 3;
+const IMPORT_MAX: usize = tenure_protocol::wire::MAX_TREE_VALUE / 2 * 3;
 
 /// Time for which the rest of a refused body is read and discarded.
 const DISCARD_MAX: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
 //! `POST /v1/tasks:acknowledge`: allows the records of finished tasks to be evicted when the quota is tight.
 
-use api::endpoint::UnparsedBody;
-use api::tasks::acknowledgements;
-use api::types::{AcknowledgeTasks, AcknowledgedTasks};
 use axum::http::HeaderMap;
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::tasks::acknowledgements;
+use tenure_api::types::{AcknowledgeTasks, AcknowledgedTasks};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;

@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use api::tasks::dead_groups::{self, DeadGroupsQuery};
-use api::types::{self, DeadGroup, DeadGroups, Schema};
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::sorting::OrderBy as _;
-use protocol::state::{TaskPart, TaskState, TaskView};
-use protocol::text::plain;
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::details;
+use tenure_api::tasks::dead_groups::{self, DeadGroupsQuery};
+use tenure_api::types::{self, DeadGroup, DeadGroups, Schema};
+use tenure_protocol::TaskId;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::text::plain;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::dead_tasks::{DeadTasks, find};
+use tenure_sdk::tasks::details;
+use tenure_state::{TaskPart, TaskState, TaskView};
 
 use super::error_pattern::pattern_of;
 use super::task::task_id;

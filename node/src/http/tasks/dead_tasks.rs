@@ -9,19 +9,19 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::tasks::dead_tasks;
-use api::types::{
+use axum::http::HeaderMap;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::tasks::dead_tasks;
+use tenure_api::types::{
     DroppedTasks, FailedUndoTask, LeftOutTask, RepeatedStep, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks,
 };
-use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::replays::{self, ReplaySettings};
-use security::audit;
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::tasks::dead_tasks::{DeadTasks, find};
+use tenure_sdk::tasks::replays::{self, ReplaySettings};
+use tenure_security::audit;
+use tenure_state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;

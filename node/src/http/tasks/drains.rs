@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::tasks::kinds::{self, DrainQuery};
-use api::types::{DrainedNode, Schema, short};
 use axum::http::HeaderMap;
-use protocol::NodeId;
-use protocol::state::{Answer as StateAnswer, PauseView, Query};
-use sdk::client::ClientInternals as _;
-use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
-use sdk::tasks::outside;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::tasks::kinds::{self, DrainQuery};
+use tenure_api::types::{DrainedNode, Schema, short};
+use tenure_protocol::NodeId;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::handler::outputs::{StoredAnswer, StoredQuestion};
+use tenure_sdk::tasks::outside;
+use tenure_state::{Answer as StateAnswer, PauseView, Query};
 
 use super::task::WAIT_MAX;
 use crate::cluster::node_access::{Presence, name_of};

@@ -5,17 +5,17 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{EndedTasks, Schema};
 use axum::http::HeaderMap;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use protocol::TaskId;
-use protocol::state::{TaskOutcome, TaskState};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{EndedTasks, Schema};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{TaskOutcome, TaskState};
 
 use super::task;
 use super::task_answer::{self, Details};

@@ -4,7 +4,7 @@
 //! tasks and of the members of a job group failures by their pattern, so that an operator sees one reason with a count,
 //! and not a thousand messages.
 
-use protocol::text::plain;
+use tenure_protocol::text::plain;
 
 /// Returns an error as plain text, with `…` in the place of its quoted strings, paths, addresses, numbers and ids.
 ///

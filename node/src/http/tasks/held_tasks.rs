@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::tasks::held_tasks::{DROP, RELEASE};
-use api::types::{DecidedTasks, WantedHeldTasks};
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::state::{HeldVerdict, Operation, TaskFilter, TaskRange};
-use sdk::client::ClientInternals as _;
-use sdk::tasks::held_tasks;
-use security::audit;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::tasks::held_tasks::{DROP, RELEASE};
+use tenure_api::types::{DecidedTasks, WantedHeldTasks};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::tasks::held_tasks;
+use tenure_security::audit;
+use tenure_state::{HeldVerdict, Operation, TaskFilter, TaskRange};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;

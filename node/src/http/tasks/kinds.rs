@@ -11,11 +11,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use parking_lot::Mutex;
-use protocol::state::{Query, WorkerView};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Query, WorkerView};
 
 use crate::cluster::node_access::NodeAccess;
 use crate::http::access::admission;
@@ -66,7 +66,7 @@ impl KnownKinds {
             format!("no worker has a handler for kind `{}`; known: {list}", kind.escape_debug()),
         );
         Err(match kind {
-            sdk::handler::exec::KIND => diagnostic.hint("start a node with `tenure node --allow-exec`"),
+            tenure_sdk::handler::exec::KIND => diagnostic.hint("start a node with `tenure node --allow-exec`"),
             _ => diagnostic
                 .hint("start a node that has a handler for it, or wait for one, as `tenure submit --queue` does (`\"queue\": true`)"),
         })

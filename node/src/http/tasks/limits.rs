@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::tasks::limits;
-use api::types::{Limit, Limits, NewLimit, Schema, millis};
 use axum::http::HeaderMap;
-use protocol::state::{self, LimitView, Rate};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::tasks::limits;
+use tenure_api::types::{Limit, Limits, NewLimit, Schema, millis};
+use tenure_state::{LimitView, Rate};
 
 use crate::http::HttpState;
 use crate::http::server::body;
@@ -32,7 +32,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: UnparsedBod
         return Err(invalid("`per_ms` needs `starts`".into()));
     }
     let per = Duration::from_millis(new.per_ms.unwrap_or(MINUTE_MS));
-    let limit = state::Limit { at_once: new.at_once, rate: new.starts.map(|starts| Rate { starts, per }) };
+    let limit = tenure_state::Limit { at_once: new.at_once, rate: new.starts.map(|starts| Rate { starts, per }) };
     let client = state.client(&headers);
     state.answer(client.set_limit(&name, limit)).await?;
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;

@@ -13,15 +13,15 @@
 
 use std::io;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::tasks::outputs::{self, OutputQuery, PIECE_MAX};
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
 use futures_util::{StreamExt as _, stream};
-use sdk::handler::outputs::OutputStream;
-use sdk::tasks::output_reader::{self, OutputReader};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::tasks::outputs::{self, OutputQuery, PIECE_MAX};
+use tenure_sdk::handler::outputs::OutputStream;
+use tenure_sdk::tasks::output_reader::{self, OutputReader};
 
 use super::task::{naming_task, task_id};
 use crate::http::HttpState;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::pages::PageQuery;
-use api::tasks::kinds;
-use api::types::{ChangedKind, Kind, KindState, Kinds, Schema};
 use axum::http::HeaderMap;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::pages::PageQuery;
+use tenure_api::tasks::kinds;
+use tenure_api::types::{ChangedKind, Kind, KindState, Kinds, Schema};
 
 use crate::http::HttpState;
 use crate::http::server::routes::{HandlerResult, Routes};

@@ -1,7 +1,7 @@
 //! The routes under `/v1/schedules`.
 //!
 //! A schedule submits a task repeatedly, like a cron job. These handlers convert between the JSON types of the crate
-//! `api` and the types of the replicated state, which have the prefix `state::` here. `state.answer(..)` awaits a call
+//! `api` and the types of the replicated state, which have the prefix `tenure_state::` here. `state.answer(..)` awaits a call
 //! to the cluster, and converts its error.
 //!
 //! Each handler checks the caller's permissions through its client: `state.client(..)` is restricted to what the
@@ -14,20 +14,20 @@ mod settings;
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::tasks::schedules::{self, ConfigureSchedule, ScheduleQuery};
-use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, millis};
 use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use protocol::UnixTime;
-use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, Timing};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::handler::exec::ExecPayload;
-use sdk::tasks::recurring::check_repeatable;
-use sdk::tasks::schedules::{self as calls, define, named, next_ticks, read, replace};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::tasks::schedules::{self, ConfigureSchedule, ScheduleQuery};
+use tenure_api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, millis};
+use tenure_protocol::UnixTime;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_sdk::tasks::recurring::check_repeatable;
+use tenure_sdk::tasks::schedules::{self as calls, define, named, next_ticks, read, replace};
+use tenure_state::{ScheduleDefinition, ScheduleDetails, ScheduleRange, Timing};
 
 use self::settings::Edit;
 use super::hooks::{self, sees_inputs};
@@ -107,7 +107,7 @@ async fn configure(
     })?;
     // Checks the permission to change the schedule first; `Remove` only stands for any change. A client with the role
     // `observer` would otherwise read the schedule without its command, and get a misleading error about that.
-    admission::allow_write(&state::Operation::Schedule(state::ScheduleOperation::Remove(name.clone())))?;
+    admission::allow_write(&tenure_state::Operation::Schedule(tenure_state::ScheduleOperation::Remove(name.clone())))?;
     let (edit, client) = (Edit::new(&state, request).await?, state.client(&headers));
     for _ in 0..EDITS_MAX {
         let mut found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
@@ -222,20 +222,20 @@ fn timing(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> 
     }
 }
 
-fn overlap(word: Option<Overlap>) -> Result<state::Overlap, Diagnostic> {
+fn overlap(word: Option<Overlap>) -> Result<tenure_state::Overlap, Diagnostic> {
     Ok(match word {
-        None | Some(Overlap::Skip) => state::Overlap::Skip,
-        Some(Overlap::Queue) => state::Overlap::Queue,
-        Some(Overlap::Parallel) => state::Overlap::Parallel,
+        None | Some(Overlap::Skip) => tenure_state::Overlap::Skip,
+        Some(Overlap::Queue) => tenure_state::Overlap::Queue,
+        Some(Overlap::Parallel) => tenure_state::Overlap::Parallel,
         Some(Overlap::Other(other)) => return Err(unknown("overlap", &other, Overlap::WORDS)),
     })
 }
 
-fn missed(word: Option<Missed>) -> Result<state::Missed, Diagnostic> {
+fn missed(word: Option<Missed>) -> Result<tenure_state::Missed, Diagnostic> {
     Ok(match word {
-        None | Some(Missed::Once) => state::Missed::Once,
-        Some(Missed::Skip) => state::Missed::Skip,
-        Some(Missed::All) => state::Missed::All,
+        None | Some(Missed::Once) => tenure_state::Missed::Once,
+        Some(Missed::Skip) => tenure_state::Missed::Skip,
+        Some(Missed::All) => tenure_state::Missed::All,
         Some(Missed::Other(other)) => return Err(unknown("missed", &other, Missed::WORDS)),
     })
 }
@@ -251,7 +251,7 @@ fn schedule_response(view: &ScheduleDetails, count: usize) -> Schedule {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
         Timing::Every(span) => (None, None, Some(millis(*span))),
     };
-    let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
+    let time_zone = zone.as_deref().and_then(tenure_api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| format_date(date, &time_zone);
     // The client sees the task's details only if its token covers the task type, and the parts of the input only if its
     // role may also read inputs.
@@ -280,14 +280,14 @@ fn schedule_response(view: &ScheduleDetails, count: usize) -> Schedule {
         zone,
         every_ms,
         overlap: match view.schedule.overlap {
-            state::Overlap::Skip => Overlap::Skip,
-            state::Overlap::Queue => Overlap::Queue,
-            state::Overlap::Parallel => Overlap::Parallel,
+            tenure_state::Overlap::Skip => Overlap::Skip,
+            tenure_state::Overlap::Queue => Overlap::Queue,
+            tenure_state::Overlap::Parallel => Overlap::Parallel,
         },
         missed: match view.schedule.missed {
-            state::Missed::Once => Missed::Once,
-            state::Missed::Skip => Missed::Skip,
-            state::Missed::All => Missed::All,
+            tenure_state::Missed::Once => Missed::Once,
+            tenure_state::Missed::Skip => Missed::Skip,
+            tenure_state::Missed::All => Missed::All,
         },
         is_paused: view.is_paused,
         next: next_ticks(view, count).into_iter().map(date).collect(),

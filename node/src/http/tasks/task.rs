@@ -13,28 +13,28 @@ mod list;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::tasks::definition::too_large;
-use api::tasks::task::{self, TaskQuery};
-use api::types::{
+use axum::http::{HeaderMap, StatusCode};
+use serde::de::DeserializeOwned;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::tasks::definition::too_large;
+use tenure_api::tasks::task::{self, TaskQuery};
+use tenure_api::types::{
     CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask, RecordedTasks,
     Schema, Task, TaskState,
 };
-use api::{parse, trace_context};
-use axum::http::{HeaderMap, StatusCode};
-use protocol::TaskId;
-use protocol::access::HIDDEN;
-use protocol::state::{Operation, Submitted, TaskDefinition, TaskDetails, TaskOutcome, TaskPart};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::traces;
-use sdk::tasks::explanation::ExplanationFacts;
-use sdk::tasks::once_keys::note_if_unsuccessful;
-use sdk::tasks::search::{Purge, Purged, Removed};
-use sdk::tasks::{attached, details, explanation, search};
-use security::audit;
-use serde::de::DeserializeOwned;
+use tenure_api::{parse, trace_context};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::HIDDEN;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::traces;
+use tenure_sdk::tasks::explanation::ExplanationFacts;
+use tenure_sdk::tasks::once_keys::note_if_unsuccessful;
+use tenure_sdk::tasks::search::{Purge, Purged, Removed};
+use tenure_sdk::tasks::{attached, details, explanation, search};
+use tenure_security::audit;
+use tenure_state::{Operation, Submitted, TaskDefinition, TaskDetails, TaskOutcome, TaskPart};
 
 use super::task_answer::{self, Details};
 use crate::http::HttpState;
@@ -151,7 +151,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: UnparsedBo
         Err(error) => return Err(with_replay(&state, &client, id, naming_task(id, error)).await),
     };
     let task = match answer {
-        protocol::state::Answer::Task(task) => *task,
+        tenure_state::Answer::Task(task) => *task,
         _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
     let calendar = state.calendar().await;
@@ -300,7 +300,7 @@ pub(super) fn in_batch(name: &str, why: Diagnostic) -> Diagnostic {
 /// Refuses tasks whose inputs together are too large for one request.
 pub(super) fn check_payloads(tasks: &[TaskDefinition]) -> Result<(), Diagnostic> {
     let bytes: usize = tasks.iter().map(|task| task.spec.payload.len()).sum();
-    if bytes > protocol::wire::MAX_VALUE {
+    if bytes > tenure_protocol::wire::MAX_VALUE {
         return Err(too_large("the payloads of the batch together", bytes).hint("send smaller batches"));
     }
     Ok(())

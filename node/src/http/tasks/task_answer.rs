@@ -1,11 +1,11 @@
 //! Converts a task from the cluster's types into its HTTP response.
 
-use api::types::{RecordedTask, Task, TaskEvent, TaskEventKind, encoded};
-use protocol::ClusterTime;
-use protocol::state::{
+use tenure_api::types::{RecordedTask, Task, TaskEvent, TaskEventKind, encoded};
+use tenure_protocol::ClusterTime;
+use tenure_sdk::tasks::held_tasks::why_lost;
+use tenure_state::{
     Calendar, HistoryEvent, HistoryLine, ReleaseCause, Submitted, TaskDetails, TaskOutcome, TaskState, TaskView,
 };
-use sdk::tasks::held_tasks::why_lost;
 
 use super::task_dates::add_dates;
 use super::task_details::{add_brief, add_details};

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use api::parse::date_text;
-use api::types::{Task, TaskEventKind};
-use protocol::ClusterTime;
-use protocol::state::{Calendar, Query};
-use sdk::client::ClientInternals as _;
+use tenure_api::parse::date_text;
+use tenure_api::types::{Task, TaskEventKind};
+use tenure_protocol::ClusterTime;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{Calendar, Query};
 
 use crate::http::HttpState;
 
@@ -76,7 +76,7 @@ mod tests {
     fn an_attempt_that_began_before_the_first_date_has_its_true_duration() {
         let spans = json!([{ "since": 2_000, "ahead_ms": 1_800_000_000_000_u64 }]);
         let calendar = from_value(json!({ "spans": spans, "resumed": 0 })).unwrap();
-        let event = |event, at_ms| api::types::TaskEvent { event, at_ms, ..Default::default() };
+        let event = |event, at_ms| tenure_api::types::TaskEvent { event, at_ms, ..Default::default() };
         let history = vec![event(TaskEventKind::Assigned, 1_000), event(TaskEventKind::Done, 4_000)];
         let mut task = Task { history, ..Task::default() };
         add_dates(&mut task, &calendar);

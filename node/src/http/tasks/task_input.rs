@@ -3,13 +3,13 @@
 //! An input may be as large as 1 MiB, and only clients that may submit its task may read it. So it is not part of the
 //! response about the task.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::tasks::description;
-use api::types::TaskInput;
 use axum::http::HeaderMap;
-use protocol::state::{TaskPart, TaskStage};
-use sdk::tasks::details;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::tasks::description;
+use tenure_api::types::TaskInput;
+use tenure_sdk::tasks::details;
+use tenure_state::{TaskPart, TaskStage};
 
 use super::task::{naming_task, task_id};
 use crate::http::HttpState;

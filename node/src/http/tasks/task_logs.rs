@@ -29,22 +29,22 @@
 use std::io;
 use std::time::Duration;
 
-use actors::links::cluster::{LogView, OutputQuestion, OutputStream};
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::tasks::task::{self, LogsQuery};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::stream;
-use protocol::state::{HistoryEvent, TaskState, TaskView};
-use protocol::task_history::HistorySearch;
-use protocol::{Attempt, NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::handler::outputs::log_part;
-use sdk::handler::task_logs::Part;
-use sdk::tasks::outside;
+use tenure_actors::links::cluster::{LogView, OutputQuestion, OutputStream};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::tasks::task::{self, LogsQuery};
+use tenure_protocol::task_history::HistorySearch;
+use tenure_protocol::{Attempt, NodeId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::handler::outputs::log_part;
+use tenure_sdk::handler::task_logs::Part;
+use tenure_sdk::tasks::outside;
+use tenure_state::{HistoryEvent, TaskState, TaskView};
 
 use super::task::{WAIT_MAX, task_id};
 use crate::cluster::node_access::{Presence, name_of};

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody, Upload};
-use api::tasks::uploads::{self, UploadQuery};
-use api::types::{MissingUploads, NewUploads, UploadProgress};
 use axum::http::HeaderMap;
-use protocol::state::{Announcement, Operation, UploadKey};
-use protocol::text::hex;
-use sdk::client::ClientInternals as _;
-use sdk::handler::exec;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody, Upload};
+use tenure_api::tasks::uploads::{self, UploadQuery};
+use tenure_api::types::{MissingUploads, NewUploads, UploadProgress};
+use tenure_protocol::text::hex;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::handler::exec;
+use tenure_state::{Announcement, Operation, UploadKey};
 
 use crate::files::{Copies, Files, records};
 use crate::http::HttpState;

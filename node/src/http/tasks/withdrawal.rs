@@ -8,15 +8,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::tasks::task;
-use api::types::{WithdrawTasks, WithdrawnTasks};
 use axum::http::HeaderMap;
 use futures_util::future::try_join_all;
-use protocol::TaskId;
-use protocol::state::{Operation, Purge, TaskFilter, TaskStage, TaskView};
-use sdk::client::{Client, ClientInternals as _};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::tasks::task;
+use tenure_api::types::{WithdrawTasks, WithdrawnTasks};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_state::{Operation, Purge, TaskFilter, TaskStage, TaskView};
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -48,7 +48,7 @@ async fn withdraw(
         while let Some(after) = next {
             let purge = Purge { filter: TaskFilter::default(), after, before, reason: reason.clone() };
             next = match state.answer(unrestricted.write(Operation::Purge(purge))).await? {
-                protocol::state::Answer::Purged { next, .. } => next,
+                tenure_state::Answer::Purged { next, .. } => next,
                 _ => None,
             };
         }

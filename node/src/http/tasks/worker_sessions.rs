@@ -15,29 +15,29 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::parse;
-use api::tasks::workers;
-use api::types::{
-    AttemptSettings, HeldAttempt, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Safeguards, Schema, Task,
-    TaskEventKind, Worker, Workers, millis,
-};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use protocol::master::Grant;
-use protocol::sorting::CollectTree as _;
-use protocol::state::{
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::parse;
+use tenure_api::tasks::workers;
+use tenure_api::types::{
+    AttemptSettings, HeldAttempt, NewWorker, PageQuery, RegisteredWorker, ResumedWorker, Safeguards, Schema, Task,
+    TaskEventKind, Worker, Workers, millis,
+};
+use tenure_protocol::master::Grant;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::worker::Moved;
+use tenure_protocol::{Fence, Incarnation, NodeId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::gpus;
+use tenure_sdk::tasks::outside;
+use tenure_state::{
     KindDefaults, Operation, Options, OutsideAttempts, OutsideView, Program, Query, Resources, Runner, TaskLimits,
     TaskSpec, WorkerOffer,
 };
-use protocol::worker::Moved;
-use protocol::{Fence, Incarnation, NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::gpus;
-use sdk::tasks::outside;
 
 use super::workers::read;
 use crate::cluster::node_access::{Member, name_of};
@@ -180,7 +180,7 @@ fn checked_defaults(
     for (kind, Safeguards { at_most_once, limits, one_per }) in safeguards {
         let limits = TaskLimits { names: limits.into_iter().collect(), one_per };
         if at_most_once || !limits.is_empty() {
-            let safeguards = protocol::state::Safeguards { is_at_most_once: at_most_once, limits };
+            let safeguards = tenure_state::Safeguards { is_at_most_once: at_most_once, limits };
             defaults.entry(kind).or_default().safeguards = Some(Box::new(safeguards));
         }
     }

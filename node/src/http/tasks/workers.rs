@@ -25,33 +25,33 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::parse;
-use api::tasks::workers;
-use api::types::{
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::parse;
+use tenure_api::tasks::workers;
+use tenure_api::types::{
     AttemptResult, AttemptResults, AttemptWait, ChangedWorker, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput,
     NewUndo, PollTasks, PolledTask, PolledTasks, RecordedAttempt, RecordedResults, ReleaseAttempt, Schema,
     SuspendAttempt, TaskEventKind, TaskProgress, WorkerHeartbeat, WorkerOrders, encoded, given, millis,
 };
-use axum::http::HeaderMap;
-use bytes::Bytes;
-use futures_util::future::join_all;
-use protocol::backoff::Backoff;
-use protocol::state::bounds::MAX_EFFECTS;
-use protocol::state::{AttemptReport, Delivery, HistoryEvent, TaskState, TaskView};
-use protocol::version::Version;
-use protocol::{Attempt, Fence};
-use sdk::client::ClientInternals as _;
-use sdk::handler::allocation;
-use sdk::handler::effects::Effects;
-use sdk::handler::exec::EffectLine;
-use sdk::handler::reports::{CHECKPOINT_MAX, store_detail};
-use sdk::handler::task_cx::TaskCxInternals as _;
-use sdk::handler::task_error::TaskError;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Attempt, Fence};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::handler::allocation;
+use tenure_sdk::handler::effects::Effects;
+use tenure_sdk::handler::exec::EffectLine;
+use tenure_sdk::handler::reports::{CHECKPOINT_MAX, store_detail};
+use tenure_sdk::handler::task_cx::TaskCxInternals as _;
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_state::bounds::MAX_EFFECTS;
+use tenure_state::{AttemptReport, Delivery, HistoryEvent, TaskState, TaskView};
 
 use super::steps::SuspensionReport;
 use super::task::task_id;
@@ -252,7 +252,7 @@ async fn fail(
         (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
         (_, None) => TaskError::retry(message),
     };
-    let error = if has_crashed { error.because(protocol::state::FailureCause::Exited) } else { error };
+    let error = if has_crashed { error.because(tenure_state::FailureCause::Exited) } else { error };
     let may_pause = pause_if_final.is_some();
     let error = if let Some(why) = pause_if_final { error.pausing_if_final(why) } else { error };
     let is_new = state.held(&id, attempt, fence).is_some()

@@ -1,7 +1,7 @@
 //! Tests of tokens: the clients that need one, and the requests that it allows.
 
-use api::client::Credentials;
-use protocol::access::{Access, ClientRole};
+use tenure_api::client::Credentials;
+use tenure_protocol::access::{Access, ClientRole};
 
 use super::*;
 use crate::fixtures::keyring;
@@ -14,7 +14,7 @@ fn guarded() -> Fixture {
 impl Fixture {
     /// Returns a client of the library in the node itself.
     fn own(&self) -> Client {
-        Client::new(self.toy.clone(), protocol::Profile::WAN)
+        Client::new(self.toy.clone(), tenure_protocol::Profile::WAN)
     }
 
     /// Creates a token, and returns a client that sends it.
@@ -111,7 +111,7 @@ async fn a_refusal_names_the_role_that_is_needed() {
 
 #[tokio::test]
 async fn the_metrics_have_refused_requests_and_the_expiry_of_tokens_within_the_prefix() {
-    let (fixture, begin) = (guarded(), security::unix_time());
+    let (fixture, begin) = (guarded(), tenure_security::unix_time());
     for (name, prefix) in [("resizer", "photos/"), ("cutter", "videos/")] {
         let access = Access { role: ClientRole::Submitter, prefix: prefix.into() };
         fixture.own().create_token(name, access, Some(Duration::from_secs(86_400))).await.unwrap();
@@ -132,7 +132,7 @@ async fn the_metrics_have_refused_requests_and_the_expiry_of_tokens_within_the_p
     assert_eq!(statuses, [Some(1), Some(1), Some(0)], "{page}");
     assert_eq!(value(r#"tenure_http_request_seconds_count{method="PUT",route="/v1/kv/{*key}"}"#), Some(3), "{page}");
     let expiry = value(r#"tenure_token_expiry_seconds{token="resizer",prefix="photos/"}"#).unwrap();
-    assert!((begin + 86_399..=security::unix_time() + 86_400).contains(&expiry), "{page}");
+    assert!((begin + 86_399..=tenure_security::unix_time() + 86_400).contains(&expiry), "{page}");
     assert_eq!(page.matches("\ntenure_token_expiry_seconds").count(), 1, "{page}");
 }
 
@@ -158,7 +158,7 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
 
 #[tokio::test]
 async fn the_audit_log_has_refused_clients_and_the_acts_of_tokens() {
-    let lines = security::audit::follow();
+    let lines = tenure_security::audit::follow();
     let fixture = guarded();
     let admin = fixture.holder("chief", ClientRole::Admin, "").await;
     let new = json!({ "name": "audited", "role": "observer" });
@@ -205,7 +205,7 @@ async fn a_prefix_limits_keys_tasks_and_sessions() {
         refused(&photos, request).await;
     }
 
-    let task = |reply: api::client::Reply| reply.json::<Value>().unwrap()["id"].as_str().unwrap().to_owned();
+    let task = |reply: tenure_api::client::Reply| reply.json::<Value>().unwrap()["id"].as_str().unwrap().to_owned();
     let own = task(photos.send(submit("photos/resize")).await.unwrap());
     let other = task(admin.send(submit("videos/cut")).await.unwrap());
     photos.get::<Value>(format!("/v1/tasks/{own}")).await.unwrap();
@@ -242,7 +242,7 @@ async fn a_revoked_token_is_refused_at_once() {
 #[tokio::test]
 async fn a_refused_token_is_refused_again_without_the_cluster() {
     let fixture = guarded();
-    let stranger = fixture.cluster.clone().with(Credentials::default().token(security::Token::generate()));
+    let stranger = fixture.cluster.clone().with(Credentials::default().token(tenure_security::Token::generate()));
     assert_eq!(stranger.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     assert_eq!(stranger.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
@@ -281,7 +281,7 @@ async fn without_a_quorum_a_token_that_has_ended_in_the_nodes_own_data_is_refuse
     revoked.get::<Value>("/v1/status").await.unwrap();
     fixture.own().revoke_token("revoked").await.unwrap();
     let short = fixture.own().create_token("short", Access::all(), Some(Duration::from_secs(60))).await.unwrap();
-    let [expired, unknown] = [short, security::Token::generate()]
+    let [expired, unknown] = [short, tenure_security::Token::generate()]
         .map(|token| fixture.cluster.clone().with(Credentials::default().token(token)));
     fixture.toy.pass(Duration::from_secs(61));
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);

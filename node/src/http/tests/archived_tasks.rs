@@ -1,7 +1,7 @@
 //! Tests of the reads of archived tasks.
 
-use protocol::state::AttemptReport;
-use protocol::state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
+use tenure_state::AttemptReport;
+use tenure_state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
 
 use super::*;
 
@@ -13,7 +13,7 @@ async fn an_archived_task_is_read_once() {
     let settings = ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
     toy.apply(&Command::Archive(ArchiveCommand::Configure(settings)));
     let id = fixture.echo().await;
-    let task = api::parse::task(&id).unwrap();
+    let task = tenure_api::parse::task(&id).unwrap();
     toy.grant_first(worker, task);
     let (fence, report) = (toy.fence(task), AttemptReport::Warning("cut".into()));
     toy.call(CallWork::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
@@ -36,7 +36,7 @@ async fn a_page_of_tasks_ends_when_its_results_are_large() {
     let toy = &fixture.toy;
     let worker = toy.add_worker("tenure.echo");
     for _ in 0..8 {
-        let task = api::parse::task(&fixture.echo().await).unwrap();
+        let task = tenure_api::parse::task(&fixture.echo().await).unwrap();
         toy.grant_first(worker, task);
         toy.finish(worker, task, Outcome::done(vec![b'x'; 700_000]));
     }

@@ -1,6 +1,6 @@
 //! Tests of the route for backups.
 
-use ::actors::store::backup::{Backup, BackupError};
+use tenure_actors::store::backup::{Backup, BackupError};
 
 use super::*;
 

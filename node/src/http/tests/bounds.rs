@@ -1,6 +1,6 @@
 //! Tests of requests at and beyond the limits.
 
-use protocol::text::MAX_REFUSAL;
+use tenure_protocol::text::MAX_REFUSAL;
 
 use super::*;
 

@@ -23,7 +23,7 @@ async fn malformed_and_oversized_bodies_are_refused_in_words() {
     let error = send(r#"{"kind": "tenure.echo", "retires": 3}"#).await.unwrap_err();
     assert_eq!(error.code, Code::Invalid);
     assert!(error.message.contains("unknown field `retires`"), "{}", error.message);
-    let large = "x".repeat(protocol::wire::MAX_VALUE + 1);
+    let large = "x".repeat(tenure_protocol::wire::MAX_VALUE + 1);
     let body = json!({ "kind": "tenure.echo", "payload_text": large });
     let error = fixture.post("/v1/tasks", body).await.unwrap_err();
     assert_eq!((error.code, error.status()), (Code::TooLarge, 413));
@@ -189,9 +189,9 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
         fixture.post("/v1/tasks", json!({ "kind": "tenure.echo", "limits": ["ceph"] })).await.unwrap();
     }
     fixture.toy.grant_first(worker, TaskId(1));
-    let numbered = (0..protocol::state::StateStats::KINDS_MAX).map(|number| format!("k{number:03}"));
+    let numbered = (0..tenure_state::StateStats::KINDS_MAX).map(|number| format!("k{number:03}"));
     let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
-    let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
+    let tasks = kinds.map(|kind| tenure_state::TaskSpec::new(kind, "")).collect();
     fixture.toy.call(CallWork::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();
     let text = fixture.metrics().await;
     for line in [

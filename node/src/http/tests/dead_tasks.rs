@@ -7,7 +7,7 @@ async fn failed(fixture: &Fixture, worker: SessionId, kind: &str) -> String {
     let task = json!({ "kind": kind, "payload_text": "in", "retries": 0, "queue": true });
     let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();
     let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: true };
-    fixture.toy.finish(worker, api::parse::task(&id).unwrap(), outcome);
+    fixture.toy.finish(worker, tenure_api::parse::task(&id).unwrap(), outcome);
     id
 }
 
@@ -49,7 +49,7 @@ async fn dead_tasks_are_listed_replayed_once_and_dropped() {
 
     // The replay fails, too. With it, the task that it replays goes.
     let outcome = Outcome::Failed { message: "no space".into(), output: "".into(), retry: false };
-    fixture.toy.finish(worker, api::parse::task(&task).unwrap(), outcome);
+    fixture.toy.finish(worker, tenure_api::parse::task(&task).unwrap(), outcome);
     let dropped = fixture.post("/v1/tasks:drop", json!({ "kind": "render" })).await.unwrap();
     assert_eq!((&dropped["dropped"], &dropped["next"]), (&json!(2), &Value::Null));
     let dropped = fixture.post("/v1/tasks:drop", json!({ "tasks": [second, waiting] })).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_task_stays_replayed_when_a_replay_in_between_expires() {
     replay(&failed(&fixture, worker, "render").await).await.unwrap();
     fixture.post("/v1/tasks:purge", json!({ "all": true })).await.unwrap();
     assert_eq!(replay("t2").await.unwrap()["tasks"], json!([{ "id": "t2", "replay": "t3", "fresh": true }]));
-    fixture.toy.pass(protocol::state::bounds::MIN_KEEP);
+    fixture.toy.pass(tenure_state::bounds::MIN_KEEP);
     assert_eq!(replay("t1").await.unwrap()["tasks"], json!([{ "id": "t1", "replay": "t3", "fresh": false }]));
 }
 
@@ -157,7 +157,7 @@ async fn the_input_of_a_task_is_shown_until_it_is_done() {
     let waiting = input(id).await.unwrap();
     assert_eq!((&waiting["input"], &waiting["input_encoding"]), (&json!("/wA="), &json!("base64")));
     let done = Outcome::Done { output: "".into(), effects: Vec::new() };
-    fixture.toy.finish(worker, api::parse::task(id).unwrap(), done);
+    fixture.toy.finish(worker, tenure_api::parse::task(id).unwrap(), done);
     assert_eq!(input(id).await.unwrap_err().code, Code::Ended);
     assert_eq!(input("t99").await.unwrap_err().code, Code::NotFound);
 }
@@ -183,9 +183,9 @@ async fn the_library_replays_many_dead_tasks_in_their_order() {
     let worker = fixture.toy.add_worker("render");
     let mut dead = Vec::new();
     for _ in 0..5 {
-        dead.push(api::parse::task(&failed(&fixture, worker, "render").await).unwrap());
+        dead.push(tenure_api::parse::task(&failed(&fixture, worker, "render").await).unwrap());
     }
-    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let library = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     let wanted = crate::DeadTasks { after: Some(dead[0]), before: Some(dead[4]), ..crate::DeadTasks::default() };
     let found = library.dead_tasks(&wanted, 2).await.unwrap();
     assert_eq!(found.iter().map(|task| task.id).collect::<Vec<_>>(), dead[1..3]);

@@ -1,7 +1,7 @@
 //! Tests of the route for events: pages, streams and the prefix of a token.
 
-use api::client::Credentials;
-use protocol::access::{Access, ClientRole};
+use tenure_api::client::Credentials;
+use tenure_protocol::access::{Access, ClientRole};
 
 use super::*;
 
@@ -69,7 +69,7 @@ async fn a_token_with_a_prefix_sees_its_own_events_and_those_of_the_cluster() {
     fixture.toy.happen("7-1", "node.lost", None);
     fixture.toy.happen("7-2", "task.failed", Some("photos/a"));
     fixture.toy.happen("7-3", "task.failed", Some("videos/a"));
-    let own = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let own = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     let access = Access { role: ClientRole::Observer, prefix: "photos/".into() };
     let token = own.create_token("photos", access, None).await.unwrap();
     let photos = fixture.cluster.clone().with(Credentials::default().token(token));

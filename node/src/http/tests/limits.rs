@@ -42,7 +42,7 @@ async fn a_limit_is_set_holds_tasks_back_and_is_removed() {
 async fn a_schedule_and_a_replay_keep_the_limits_of_their_tasks() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
-    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let library = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     let waiting = async || fixture.get("/v1/limits/ceph").await["waiting"].clone();
     let schedule = json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo", "limits": ["ceph"] } });
     let define = || fixture.once(Request::new(Method::PUT, "/v1/schedules/copy").json(&schedule));

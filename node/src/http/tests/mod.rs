@@ -34,32 +34,32 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ::actors::{Inspection, KeptSession};
-use api::client::{Cluster, Request};
-use api::diagnostic::{Code, Diagnostic};
-use api::{client, types};
 use axum::http::Method;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallWork, Consistency};
-use protocol::durable::{ConfState, GENESIS, SnapMeta};
-use protocol::effects::Role;
-use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
-use protocol::replica::{Stats, Status, TaskTimes};
-use protocol::state::archive::{ArchiveStats, BundleFiles, FileName, Unavailable};
-use protocol::state::{
+use serde_json::{Value, json};
+use tenure_actors::{Inspection, KeptSession};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::{client, types};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::durable::{ConfState, GENESIS, SnapMeta};
+use tenure_protocol::effects::Role;
+use tenure_protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
+use tenure_protocol::replica::{Stats, Status, TaskTimes};
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::waits::TaskWait;
+use tenure_protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
+use tenure_sdk::client::{Backend, Client};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
+use tenure_sdk::handler::task_error::TaskError;
+use tenure_sdk::handler::task_logs::{LogLimits, TaskLogs};
+use tenure_state::archive::{ArchiveStats, BundleFiles, FileName, Unavailable};
+use tenure_state::{
     ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, JobAnswer, MasterCommand, Offer,
     OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerOffer, WorkerView,
 };
-use protocol::version::{Build, Version};
-use protocol::waits::TaskWait;
-use protocol::{Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
-use sdk::client::{Backend, Client};
-use sdk::error::Error;
-use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use sdk::handler::task_error::TaskError;
-use sdk::handler::task_logs::{LogLimits, TaskLogs};
-use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -240,7 +240,7 @@ impl Toy {
 
     fn fence(&self, task: TaskId) -> Fence {
         match self.state.lock().0.task_state(task) {
-            Some(protocol::state::TaskState::Assigned { fence, .. }) => fence,
+            Some(tenure_state::TaskState::Assigned { fence, .. }) => fence,
             other => panic!("{task} is not assigned: {other:?}"),
         }
     }
@@ -295,7 +295,7 @@ impl Backend for Toy {
                 }
                 // Keys never change here, so a watch lasts until its time limit, unless it is linearizable.
                 CallWork::Read(Query::Watch(watch), Consistency::Linearizable) => {
-                    Ok(Answer::Changes(protocol::state::Changes { changes: Vec::new(), next: watch.after }))
+                    Ok(Answer::Changes(tenure_state::Changes { changes: Vec::new(), next: watch.after }))
                 }
                 CallWork::Read(Query::Watch(_), _) => {
                     tokio::time::sleep(timeout).await;
@@ -360,7 +360,7 @@ impl Backend for Toy {
 
     fn end(&self, _: SessionId) {}
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         None
     }
 
@@ -383,7 +383,7 @@ impl NodeAccess for ToyNode {
     }
 
     fn client(&self) -> Client {
-        Client::new(self.toy.clone(), protocol::Profile::WAN)
+        Client::new(self.toy.clone(), tenure_protocol::Profile::WAN)
     }
 
     fn status(&self) -> BoxFuture<'_, Option<Status>> {
@@ -394,7 +394,7 @@ impl NodeAccess for ToyNode {
             epoch: Epoch(3),
             leader: Some(NodeId(2)),
             master_fresh: has_quorum,
-            part: protocol::effects::Part::Voter,
+            part: tenure_protocol::effects::Part::Voter,
             is_seated: true,
             has_caught_up: true,
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],
@@ -423,7 +423,7 @@ impl NodeAccess for ToyNode {
             presence,
             link: format!("127.0.0.1:740{number}").parse().unwrap(),
             http: (number == 3).then(|| DEAD_HTTP.to_owned()),
-            part: protocol::effects::Part::Voter,
+            part: tenure_protocol::effects::Part::Voter,
             rtt: Some(Duration::from_micros(400)),
         };
         let second = if self.toy.has_quorum.load(Ordering::SeqCst) { Presence::Alive } else { Presence::Suspect };
@@ -450,7 +450,7 @@ impl NodeAccess for ToyNode {
         false
     }
 
-    fn found_without(&self, _: &[String]) -> Result<(), api::diagnostic::Diagnostic> {
+    fn found_without(&self, _: &[String]) -> Result<(), tenure_api::diagnostic::Diagnostic> {
         Ok(())
     }
 }
@@ -470,7 +470,7 @@ struct Fixture {
     task_logs: TaskLogs,
     server: HttpServer,
     cluster: Cluster,
-    _service_thread: sdk::os::service_thread::ServiceThread,
+    _service_thread: tenure_sdk::os::service_thread::ServiceThread,
 }
 
 fn fixture() -> Fixture {
@@ -485,7 +485,7 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     let task_logs = node.task_logs.clone();
     let mut settings = protection::HttpSettings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     change(&mut settings);
-    let service_thread = sdk::os::service_thread::ServiceThread::start(::actors::Fatal::default()).unwrap();
+    let service_thread = tenure_sdk::os::service_thread::ServiceThread::start(tenure_actors::Fatal::default()).unwrap();
     let bounds = listening::ConnectionLimits { streams: STREAMS, ..listening::ConnectionLimits::of_this_process() };
     let server = HttpServer::start_with_limits(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
@@ -515,7 +515,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         is_observer: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None, None));
-    let task_logs = TaskLogs::start(None, LogLimits::default(), ::actors::Fatal::default()).unwrap();
+    let task_logs = TaskLogs::start(None, LogLimits::default(), tenure_actors::Fatal::default()).unwrap();
     Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
 
@@ -529,7 +529,7 @@ impl Fixture {
     }
 
     /// Returns the first response, without retries.
-    async fn once(&self, request: Request) -> Result<api::client::Reply, Diagnostic> {
+    async fn once(&self, request: Request) -> Result<tenure_api::client::Reply, Diagnostic> {
         self.cluster.send_to(&self.server.address().to_string(), request).await
     }
 
@@ -599,5 +599,5 @@ fn outcome_of(cx: &TaskCx, result: Result<bytes::Bytes, TaskError>) -> Outcome {
 
 /// Returns the OpenAPI description.
 fn description() -> Value {
-    serde_json::from_str(api::openapi::TEXT).unwrap()
+    serde_json::from_str(tenure_api::openapi::TEXT).unwrap()
 }

@@ -1,8 +1,8 @@
 //! Tests of requests that wait, and of streams, while their token ends.
 
-use api::client::Credentials;
-use protocol::access::Access;
-use protocol::access::ClientRole::{self, Observer, Submitter};
+use tenure_api::client::Credentials;
+use tenure_protocol::access::Access;
+use tenure_protocol::access::ClientRole::{self, Observer, Submitter};
 
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;

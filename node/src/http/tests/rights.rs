@@ -2,12 +2,12 @@
 
 use std::sync::atomic::AtomicUsize;
 
-use api::types::{Holder, Right, RightChanges};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
-use protocol::state::{RightId, RightKind};
+use tenure_api::types::{Holder, Right, RightChanges};
+use tenure_state::{RightId, RightKind};
 
 use super::*;
 use crate::http::coordination::right_watch::{EventFormat, Readers};
@@ -380,7 +380,7 @@ impl Backend for Link {
         self.toy.end(session);
     }
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         self.toy.host()
     }
 }
@@ -404,7 +404,7 @@ impl Watching {
     }
 
     fn stream(&self, form: EventFormat) -> BoxStream<'static, Bytes> {
-        let client = Client::new(self.link.clone(), protocol::Profile::WAN);
+        let client = Client::new(self.link.clone(), tenure_protocol::Profile::WAN);
         Box::pin(self.readers.follow(client, RightId::new(RightKind::Group, "g"), false, form))
     }
 

@@ -1,7 +1,7 @@
 //! Tests of tasks that wait for a time or for others, and of the routes for schedules.
 
-use protocol::access::{Access, ClientRole};
-use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
+use tenure_protocol::access::{Access, ClientRole};
+use tenure_state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
 
 use super::two_teams::{TwoTeams, unlimited};
 use super::*;
@@ -116,7 +116,7 @@ async fn a_run_has_the_options_of_a_recurring_submission() {
     let fixture = fixture();
     let (client, hour) = (unlimited(&fixture), Duration::from_secs(3_600));
     let task = || client.submit_raw("mail", "").header("id", "7").backoff_max(hour).deadline_in(hour);
-    assert!(client.recurring("s", Timing::Every(hour), task().after([protocol::TaskId(1)])).await.is_err());
+    assert!(client.recurring("s", Timing::Every(hour), task().after([tenure_protocol::TaskId(1)])).await.is_err());
     client.recurring("s", Timing::Every(hour), task()).missed(Missed::Skip).await.unwrap();
     assert_eq!(fixture.get("/v1/schedules/s").await["missed"], "skip");
 
@@ -130,7 +130,7 @@ async fn a_run_has_the_options_of_a_recurring_submission() {
 async fn a_change_keeps_all_that_it_does_not_name() {
     let fixture = fixture();
     let client = unlimited(&fixture);
-    let stored = async || sdk::tasks::schedules::named(&client, "s").await.unwrap().schedule;
+    let stored = async || tenure_sdk::tasks::schedules::named(&client, "s").await.unwrap().schedule;
     let change = |request: Value| fixture.post("/v1/schedules/s/settings", request);
     assert_eq!(change(json!({})).await.unwrap_err().code, Code::NotFound);
     client.recurring("s", Timing::Every(Duration::from_secs(60)), client.submit_raw("mail", "")).await.unwrap();
@@ -154,7 +154,7 @@ async fn a_change_keeps_all_that_it_does_not_name() {
     assert_eq!(stored().await, expected);
 
     assert_eq!(change(json!({ "set": { "delivery": "at-most-once" } })).await.unwrap()["options"]["retries"], 0);
-    change(json!({ "clear": api::types::ScheduleSetting::WORDS })).await.unwrap();
+    change(json!({ "clear": tenure_api::types::ScheduleSetting::WORDS })).await.unwrap();
     assert_eq!(stored().await, bare);
 }
 

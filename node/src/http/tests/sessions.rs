@@ -72,11 +72,11 @@ async fn words_that_describe_no_session_are_refused() {
 
 #[tokio::test]
 async fn a_list_longer_than_a_page_is_read_to_its_end() {
-    use api::coordination::rights::{self, RightsQuery};
-    use api::coordination::sessions::{self, SessionsQuery};
+    use tenure_api::coordination::rights::{self, RightsQuery};
+    use tenure_api::coordination::sessions::{self, SessionsQuery};
 
     let fixture = fixture();
-    let about = protocol::state::About::default();
+    let about = tenure_state::About::default();
     let opening = OpenSession { ttl: Duration::from_secs(60), about };
     let backend: &dyn Backend = &*fixture.toy;
     let write = |operation| backend.call(CallWork::Write(operation), Duration::ZERO);
@@ -84,13 +84,13 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
         let opened = write(Operation::OpenSession(opening.clone())).await.unwrap();
         let Answer::Registered(session) = opened else { panic!("{opened:?}") };
         let claim = |kind, name: String, mode, value: &str| {
-            let right = protocol::state::RightId::new(kind, name);
-            let claim = protocol::state::Claim { right, session, mode, value: value.to_owned().into(), wait: false };
-            write(Operation::Right(protocol::state::RightOperation::Claim(claim)))
+            let right = tenure_state::RightId::new(kind, name);
+            let claim = tenure_state::Claim { right, session, mode, value: value.to_owned().into(), wait: false };
+            write(Operation::Right(tenure_state::RightOperation::Claim(claim)))
         };
-        let (mine, ours) = (protocol::state::RightKind::Lock, protocol::state::RightKind::Group);
-        claim(mine, format!("{number:04}"), protocol::state::Mode::Exclusive, "").await.unwrap();
-        claim(ours, "all".into(), protocol::state::Mode::Member, "here").await.unwrap();
+        let (mine, ours) = (tenure_state::RightKind::Lock, tenure_state::RightKind::Group);
+        claim(mine, format!("{number:04}"), tenure_state::Mode::Exclusive, "").await.unwrap();
+        claim(ours, "all".into(), tenure_state::Mode::Member, "here").await.unwrap();
     }
     let ids = async |after: Option<String>, limit: u32| {
         let mut pages = fixture.cluster.pages(sessions::LIST, SessionsQuery { after, limit: None }, limit);
@@ -110,7 +110,7 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
         locks.extend(page.rights);
     }
     assert_eq!((locks.len(), &locks[1_004].json["name"]), (1_005, &json!("1004")));
-    let group = protocol::state::RightId::new(protocol::state::RightKind::Group, "all");
+    let group = tenure_state::RightId::new(tenure_state::RightKind::Group, "all");
     let group = fixture.cluster.holders(&group).await.unwrap();
     assert_eq!((group.holders.len(), group.more), (1_005, false));
 }

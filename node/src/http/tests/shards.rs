@@ -1,7 +1,7 @@
 //! Tests of the routes for shards.
 
-use api::coordination::shards::{self, NewShardMember, ReleaseShards, ShardsQuery};
-use protocol::Revision;
+use tenure_api::coordination::shards::{self, NewShardMember, ReleaseShards, ShardsQuery};
+use tenure_protocol::Revision;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of the output of tasks.
 
-use sdk::handler::outputs::OutputStream;
+use tenure_sdk::handler::outputs::OutputStream;
 
 use super::*;
 
@@ -8,12 +8,12 @@ impl Fixture {
     /// Submits a task, and assigns it to this node, without running it. Returns the attempt.
     async fn assigned(&self) -> Attempt {
         let session = self.toy.add_worker_at(TOY_NODE, "tenure.echo");
-        let attempt = Attempt { task: api::parse::task(&self.echo().await).unwrap(), number: 1 };
+        let attempt = Attempt { task: tenure_api::parse::task(&self.echo().await).unwrap(), number: 1 };
         self.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
         attempt
     }
 
-    async fn part(&self, task: TaskId, parameters: &str) -> api::client::Reply {
+    async fn part(&self, task: TaskId, parameters: &str) -> tenure_api::client::Reply {
         let wait = Duration::from_secs(20);
         let request = Request::get(format!("/v1/tasks/{task}/logs?wait=20s{parameters}"));
         self.cluster.waiting(wait).send(request.waits(wait)).await.unwrap()
@@ -104,7 +104,7 @@ async fn a_missing_output_is_explained() {
     assert!(error.message.contains("the last one is 1"), "{}", error.message);
     // The third node does not respond.
     let session = fixture.toy.add_worker_at(NodeId(3), "tenure.echo");
-    let lost = Attempt { task: api::parse::task(&fixture.echo().await).unwrap(), number: 1 };
+    let lost = Attempt { task: tenure_api::parse::task(&fixture.echo().await).unwrap(), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: lost, session }));
     let error = refused(format!("/v1/tasks/{}/logs", lost.task)).await;
     assert_eq!(error.message, format!("the log of {lost} cannot be read: the node n3 does not answer"));

@@ -12,7 +12,7 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
     let waiting = fixture.cluster.clone();
     let path = format!("/v1/tasks/{id}?wait=30s");
     let waiting = tokio::spawn(async move { waiting.get::<Value>(path).await });
-    fixture.toy.finish(worker, api::parse::task(&id).unwrap(), Outcome::done("{\"a\":1}"));
+    fixture.toy.finish(worker, tenure_api::parse::task(&id).unwrap(), Outcome::done("{\"a\":1}"));
     let task = waiting.await.unwrap().unwrap();
     assert_eq!((&task["state"], &task["output"]), (&json!("done"), &json!("{\"a\":1}")));
     assert_eq!(task["output_encoding"], "utf-8");
@@ -27,9 +27,9 @@ async fn a_wait_tells_the_warning_on_nodes_with_and_without_the_log() {
     let fixture = fixture();
     let worker = fixture.toy.add_worker("tenure.echo");
     let id = fixture.echo().await;
-    let task = api::parse::task(&id).unwrap();
+    let task = tenure_api::parse::task(&id).unwrap();
     fixture.toy.grant_first(worker, task);
-    let (fence, report) = (fixture.toy.fence(task), protocol::state::AttemptReport::Warning("cut".into()));
+    let (fence, report) = (fixture.toy.fence(task), tenure_state::AttemptReport::Warning("cut".into()));
     fixture.toy.call(CallWork::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
     fixture.toy.finish(worker, task, Outcome::done("1"));
     for holds_log in [true, false] {
@@ -82,7 +82,7 @@ async fn large_results_hide_no_task_behind_them() {
     for _ in 0..3 {
         let id = fixture.echo().await;
         let output = Outcome::done(vec![b'x'; 600 * 1024]);
-        fixture.toy.finish(worker, api::parse::task(&id).unwrap(), output);
+        fixture.toy.finish(worker, tenure_api::parse::task(&id).unwrap(), output);
     }
     let list = fixture.get("/v1/tasks").await;
     assert_eq!((list["tasks"].as_array().unwrap().len(), &list["next"]), (3, &Value::Null));
@@ -220,7 +220,7 @@ async fn a_once_key_does_not_tell_the_kind_of_another_team() {
     let teams = TwoTeams::new().await;
     unlimited(&teams.fixture).submit_raw("bravo.job", "").key("alpha.shared").await.unwrap();
     let request = r#"POST /v1/tasks {"kind": "alpha.job", "once_key": "alpha.shared"}"#;
-    let answer = teams.send(protocol::access::ClientRole::Submitter, request).await;
+    let answer = teams.send(tenure_protocol::access::ClientRole::Submitter, request).await;
     assert!(answer.contains("conflict") && !answer.contains("bravo"), "{answer}");
 }
 
@@ -262,7 +262,7 @@ async fn a_condition_finds_a_task_behind_thousands_of_others() {
     let no_kind = "x".repeat(300);
     assert_eq!(fixture.get(&format!("/v1/tasks?kind={no_kind}")).await["tasks"], json!([]));
     assert_eq!(fixture.toy.pages.load(Ordering::SeqCst), 0, "a search reads no pages");
-    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let library = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     let found = library.find_tasks(10, |task| task.kind == "render").await.unwrap();
     assert_eq!(found.iter().map(|task| task.id).collect::<Vec<_>>(), [TaskId(1)]);
 }
@@ -282,7 +282,7 @@ async fn a_search_goes_on_where_the_last_page_ended() {
             let Some(next) = page["next"].as_str() else { break };
             range = format!("{cursor}={next}");
         }
-        seen.sort_by_key(|id| api::parse::task(id).unwrap());
+        seen.sort_by_key(|id| tenure_api::parse::task(id).unwrap());
         assert_eq!(seen, (0..100).map(|place| format!("t{}", 3 * place + 1)).collect::<Vec<_>>(), "{begin}");
     }
 }
@@ -330,7 +330,7 @@ async fn waiting_tasks_are_removed_by_conditions() {
     assert_eq!((&removed["state"], &removed["message"]), (&json!("cancelled"), &json!("no need")));
     fixture.toy.pass(Duration::from_secs(11));
     assert_eq!(fixture.cluster.get::<Value>("/v1/tasks/t2").await.unwrap_err().code, Code::NotFound);
-    let library = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let library = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     render().await.unwrap();
     assert_eq!(library.purge_tasks(crate::Purge::default()).await, Ok(1));
 }
@@ -361,7 +361,7 @@ async fn a_full_cluster_names_the_reason_and_everything_else_goes_on() {
     assert_eq!((&quota["quota_bytes"], &quota["backlog_max_bytes"]), (&json!(64 << 20), &json!(56 << 20)));
 
     fixture.echo().await;
-    let large = json!({ "kind": "tenure.echo", "payload_text": "x".repeat(protocol::wire::MAX_VALUE) });
+    let large = json!({ "kind": "tenure.echo", "payload_text": "x".repeat(tenure_protocol::wire::MAX_VALUE) });
     let submit = |task: &Value| fixture.once(Request::post("/v1/tasks").json(task));
     let mut waiting = 1;
     let full = loop {
@@ -393,10 +393,10 @@ async fn a_full_cluster_names_the_reason_and_everything_else_goes_on() {
 #[tokio::test]
 async fn payloads_may_have_the_stated_size_in_every_form() {
     let fixture = fixture();
-    let most = protocol::wire::MAX_VALUE;
+    let most = tenure_protocol::wire::MAX_VALUE;
     let submit = |task: Value| fixture.post("/v1/tasks", task);
     // Escaped as JSON, this text is six times as long.
-    let (text, bytes) = ("\u{7}".repeat(most), api::types::base64(&vec![0xff; most]));
+    let (text, bytes) = ("\u{7}".repeat(most), tenure_api::types::base64(&vec![0xff; most]));
     submit(json!({ "kind": "tenure.echo", "payload_text": text })).await.unwrap();
     submit(json!({ "kind": "tenure.echo", "payload_base64": bytes })).await.unwrap();
     submit(json!({ "kind": "tenure.echo", "payload": "x".repeat(most - 2) })).await.unwrap();
@@ -413,7 +413,7 @@ async fn payloads_may_have_the_stated_size_in_every_form() {
 async fn a_command_that_was_cancelled_before_an_upgrade_keeps_its_output() {
     let fixture = fixture();
     let (session, task) = (fixture.toy.add_worker("exec"), TaskId(1));
-    let client = Client::new(fixture.toy.clone(), protocol::Profile::DEV);
+    let client = Client::new(fixture.toy.clone(), tenure_protocol::Profile::DEV);
     let handle = client.submit_raw("exec", "").await.unwrap();
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session }));
     handle.cancel("").await.unwrap();

@@ -1,9 +1,9 @@
 //! Tests of tokens with a prefix, through every operation of the OpenAPI description.
 
-use api::coordination::rights::KINDS;
-use protocol::access::ClientRole::{self, Admin, Observer, Operator, Submitter};
-use protocol::state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
-use sdk::client::ClientInternals as _;
+use tenure_api::coordination::rights::KINDS;
+use tenure_protocol::access::ClientRole::{self, Admin, Observer, Operator, Submitter};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{Missed, Overlap, Schedule, TaskLimits, TaskSpec, Timing};
 
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;

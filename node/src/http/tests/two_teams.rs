@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use api::coordination::rights::KINDS;
-use protocol::MessageId;
-use protocol::access::{Access, ClientRole};
-use protocol::master::Grant;
-use protocol::state::{
+use tenure_api::coordination::rights::KINDS;
+use tenure_protocol::MessageId;
+use tenure_protocol::access::{Access, ClientRole};
+use tenure_protocol::master::Grant;
+use tenure_protocol::worker::RunOrder;
+use tenure_sdk::handler::reports::Reports;
+use tenure_state::{
     ActorId, ActorQuery, Delivery, JobQuery, JobRef, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec,
 };
-use protocol::worker::RunOrder;
-use sdk::handler::reports::Reports;
 
 use super::actors::host::Host;
 use super::*;
@@ -69,7 +69,7 @@ impl TwoTeams {
             Query::Tasks { after: TaskId(0), limit: 3 },
             Query::List(List { prefix: "bravo.".into(), limit: 100, ..List::default() }),
             Query::Counter("bravo.count".into()),
-            Query::ScheduleDetails(protocol::state::ScheduleRange::Named("bravo.nightly".into())),
+            Query::ScheduleDetails(tenure_state::ScheduleRange::Named("bravo.nightly".into())),
             Query::Limit("bravo.db".into()),
             Query::Jobs(JobQuery::Job(JobRef::new("bravo.frames", None))),
             Query::Kinds { after: Some("b".into()), limit: 100 },
@@ -219,7 +219,7 @@ impl Team {
 
 /// Returns a client of the library in the node itself.
 pub(super) fn unlimited(fixture: &Fixture) -> Client {
-    Client::new(fixture.toy.clone(), protocol::Profile::WAN)
+    Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN)
 }
 
 /// Returns the status of a whole response.

@@ -1,9 +1,9 @@
 //! Tests of the routes for programs that run tasks.
 
-use protocol::master::Grant;
-use protocol::state::{Delivery, TaskPart};
-use protocol::worker::RunOrder;
-use sdk::handler::reports::Reports;
+use tenure_protocol::master::Grant;
+use tenure_protocol::worker::RunOrder;
+use tenure_sdk::handler::reports::Reports;
+use tenure_state::{Delivery, TaskPart};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -23,14 +23,14 @@ impl Fixture {
     pub(super) async fn start(&self) -> (TaskId, Fence) {
         let new = json!({ "kind": "resize", "payload": [1, 2], "queue": true });
         let answer = self.post("/v1/tasks", new).await.unwrap();
-        let task = api::parse::task(answer["id"].as_str().unwrap()).unwrap();
+        let task = tenure_api::parse::task(answer["id"].as_str().unwrap()).unwrap();
         (task, self.begin(task).await)
     }
 
     /// Grants the next attempt of a task to the node and starts its handler, as the node does. The log gets the result.
     pub(super) async fn begin(&self, task: TaskId) -> Fence {
-        let client = Client::new(self.toy.clone(), protocol::Profile::WAN);
-        let details = sdk::tasks::details::one(&client, task, TaskPart::View).await.unwrap();
+        let client = Client::new(self.toy.clone(), tenure_protocol::Profile::WAN);
+        let details = tenure_sdk::tasks::details::one(&client, task, TaskPart::View).await.unwrap();
         let attempt = Attempt { task, number: details.view.unwrap().attempts + 1 };
         let (fence, options) = (self.toy.assign(attempt), Box::new(details.definition.options));
         let session = self.toy.session();
@@ -152,7 +152,7 @@ async fn a_late_result_gets_409_and_the_reason() {
     let worker = fixture.register().await;
     let (task, fence) = fixture.start().await;
     fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
-    let cause = protocol::state::ReleaseCause::NotHeld;
+    let cause = tenure_state::ReleaseCause::NotHeld;
     fixture.toy.apply(&Command::Master(MasterCommand::Release { task, fence, cause }));
     let again = fixture.toy.assign(Attempt { task, number: 2 });
     fixture.toy.apply(&Command::Master(MasterCommand::Finish { task, fence: again, outcome: Outcome::done("2") }));

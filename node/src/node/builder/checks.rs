@@ -11,19 +11,19 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 
-use actors::Storage;
-use api::address::WRITE_ADDRESS;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse::NAME_MAX;
-use api::{parse, paths, secret_files};
-use protocol::state::bounds::{MAX_KIND, MAX_KINDS};
-use protocol::state::{Resources, WorkerOffer};
-use sdk::actors::host::Hosted;
-use sdk::handler::exec;
-use sdk::handler::exec::ExecHandler;
-use sdk::handler::outputs::OutputStore;
-use sdk::start;
-use security::Keyring;
+use tenure_actors::Storage;
+use tenure_api::address::WRITE_ADDRESS;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse::NAME_MAX;
+use tenure_api::{parse, paths, secret_files};
+use tenure_sdk::actors::host::Hosted;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::exec::ExecHandler;
+use tenure_sdk::handler::outputs::OutputStore;
+use tenure_sdk::start;
+use tenure_security::Keyring;
+use tenure_state::bounds::{MAX_KIND, MAX_KINDS};
+use tenure_state::{Resources, WorkerOffer};
 
 use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
 use crate::cluster::joining;
@@ -163,11 +163,12 @@ impl Builder {
             ))
             .hint("list only the first nodes; later ones can join through any of them"));
         }
-        if let Some((address, why)) = self.join.iter().find_map(|at| Some((at, api::address::check(at).err()?))) {
+        if let Some((address, why)) = self.join.iter().find_map(|at| Some((at, tenure_api::address::check(at).err()?)))
+        {
             return Err(config_error(format!("the address `{address}` of the join list cannot be used: {why}"))
                 .hint(WRITE_ADDRESS));
         }
-        if let Some(name) = self.tls_names.iter().find(|name| !security::is_host(name)) {
+        if let Some(name) = self.tls_names.iter().find(|name| !tenure_security::is_host(name)) {
             return Err(config_error(format!("`{}` cannot be a name in a certificate", name.escape_debug()))
                 .hint("give --tls-name a host name or an IP address, without a port"));
         }
@@ -207,7 +208,7 @@ impl Builder {
             return Err(start::not_loopback(&why));
         }
         // Such a node would refuse every connection.
-        if platform::is_portable() && (self.http.is_some() || !self.join.is_empty()) {
+        if tenure_platform::is_portable() && (self.http.is_some() || !self.join.is_empty()) {
             return Err(config_error("a node on this system needs a secret".to_owned())
                 .cause("without one, a node admits only its own user, and only Linux tells which user has connected")
                 .hint(
@@ -226,7 +227,7 @@ impl Builder {
         let is_listed = self.join.iter().any(|address| own.contains(address));
         let twice = self.join.iter().enumerate().find(|(position, address)| self.join[..*position].contains(address));
         match twice {
-            Some((_, address)) if is_listed && !self.data_directory().is_some_and(actors::store::has_log) => {
+            Some((_, address)) if is_listed && !self.data_directory().is_some_and(tenure_actors::store::has_log) => {
                 Err(config_error(format!("the join list names one node twice: {address}")).hint("list each node once"))
             }
             _ => Ok(()),
@@ -353,7 +354,7 @@ pub(super) fn unprotected(what: &'static str, addr: SocketAddr) -> Result<(), Di
     if addr.ip().is_loopback() {
         return Ok(());
     }
-    Err(start::not_loopback(&membership::StartError::NotLoopback { what, addr }.to_string()))
+    Err(start::not_loopback(&tenure_membership::StartError::NotLoopback { what, addr }.to_string()))
 }
 
 /// Refuses two settings that would bind the same TCP port. An unspecified address covers all hosts of its IP version.

@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 
-use actors::Storage;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use protocol::Profile;
+use tenure_actors::Storage;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_protocol::Profile;
 
 use super::Builder;
 

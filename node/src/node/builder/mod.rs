@@ -14,20 +14,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use actors::Storage;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use protocol::Profile;
-use protocol::replica::{Compaction, REPLACE_AFTER};
-use protocol::version::{Build, Version};
-use sdk::actors::host::Hosted;
-use sdk::actors::{DurableActor, durable};
+use tenure_actors::Storage;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_protocol::Profile;
+use tenure_protocol::replica::{Compaction, REPLACE_AFTER};
+use tenure_protocol::version::{Build, Version};
+use tenure_sdk::actors::host::Hosted;
+use tenure_sdk::actors::{DurableActor, durable};
 #[cfg(feature = "ractor-0-16")]
-use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
-use sdk::error::StartError;
-use sdk::handler::task::{RawHandler, TaskHandler};
-use sdk::handler::task_logs;
-use security::TlsFiles;
+use tenure_sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
+use tenure_sdk::error::StartError;
+use tenure_sdk::handler::task::{RawHandler, TaskHandler};
+use tenure_sdk::handler::task_logs;
+use tenure_security::TlsFiles;
 
 use self::retention::Retention;
 use crate::node::Node;
@@ -546,7 +546,7 @@ impl Builder {
     pub fn singleton<A: ractor::Actor>(
         mut self,
         name: &str,
-        make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+        make: impl Fn(tenure_protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self {
         self.hosted.push(singleton::hosted(name.into(), move |cx| make(cx.fence())));
         self

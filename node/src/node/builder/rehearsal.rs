@@ -14,11 +14,11 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
-use actors::links::cluster;
-use actors::store::StoreError;
-use api::diagnostic::{Code, Diagnostic};
 use nix::unistd::AccessFlags;
-use sdk::start;
+use tenure_actors::links::cluster;
+use tenure_actors::store::StoreError;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::start;
 
 use super::Builder;
 use super::checks::{Checked, unprotected};
@@ -63,7 +63,7 @@ fn at_any_port<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> Result<T, Di
 }
 
 fn bind_link(addr: SocketAddr) -> Result<TcpListener, Diagnostic> {
-    let refused = |source| actors::StartError::Links(cluster::StartError::Listen { addr, source });
+    let refused = |source| tenure_actors::StartError::Links(cluster::StartError::Listen { addr, source });
     TcpListener::bind(addr).map_err(|source| start::node_runtime(refused(source)).diagnostic().clone())
 }
 
@@ -98,5 +98,5 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
 /// Returns an error if this process cannot create a file in a directory.
 fn check_writable(directory: &Path) -> io::Result<()> {
     // With the dot, the system refuses a file that is not a directory.
-    platform::system().check_access(&directory.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
+    tenure_platform::system().check_access(&directory.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
 }

@@ -1,10 +1,10 @@
 //! The resources that a node offers: the amounts in its settings, and otherwise the amounts that its machine has.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use protocol::state::{Resources, WorkerOffer};
-use sdk::error::Error;
-use sdk::handler::gpus;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::gpus;
+use tenure_state::{Resources, WorkerOffer};
 
 use super::Builder;
 
@@ -57,7 +57,7 @@ impl Builder {
             // Ids in the settings come first.
             (Some(ids), _) => gpus::choose(gpu_count, ids),
             // If the detection is known to find every GPU, leave out the inherited ids that the machine lacks.
-            (None, Some(ids)) if gpu_count.is_none() && platform::system().counts_all_gpus() => {
+            (None, Some(ids)) if gpu_count.is_none() && tenure_platform::system().counts_all_gpus() => {
                 Ok(existing_gpu_ids(ids, resources.gpus))
             }
             // This is like `choose`, but an empty variable hides all GPUs, so a count above zero is then an error.
@@ -84,8 +84,8 @@ impl Builder {
 fn detected() -> Resources {
     Resources::from_iter([
         ("cpus", std::thread::available_parallelism().map_or(1, |count| count.get() as u64)),
-        ("memory", platform::system().memory_limit().map_or(0, memory_for_tasks)),
-        ("gpus", platform::system().gpus().min(gpus::MAX) as u64),
+        ("memory", tenure_platform::system().memory_limit().map_or(0, memory_for_tasks)),
+        ("gpus", tenure_platform::system().gpus().min(gpus::MAX) as u64),
     ])
 }
 

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use actors::HistorySettings;
-use api::diagnostic::{Code, Diagnostic};
-use protocol::archive::{ArchiveMode, ArchiveSettings, WantedSettings};
+use tenure_actors::HistorySettings;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::archive::{ArchiveMode, ArchiveSettings, WantedSettings};
 
 /// The settings that the user has given.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use actors::Storage;
-use api::diagnostic::{Code, Diagnostic};
-use sdk::handler::task_logs;
+use tenure_actors::Storage;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::handler::task_logs;
 
 use super::Builder;
 

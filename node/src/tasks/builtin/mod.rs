@@ -16,12 +16,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-#[doc(inline)]
-pub use sdk::handler::exec;
-use sdk::handler::task::{RawHandler, TaskHandler, Typed};
-use sdk::handler::task_cx::TaskCx;
-use sdk::handler::task_error::TaskError;
 use serde::{Deserialize, Serialize};
+#[doc(inline)]
+pub use tenure_sdk::handler::exec;
+use tenure_sdk::handler::task::{RawHandler, TaskHandler, Typed};
+use tenure_sdk::handler::task_cx::TaskCx;
+use tenure_sdk::handler::task_error::TaskError;
 
 #[cfg(feature = "cli")]
 mod render;
@@ -30,7 +30,7 @@ mod render;
 pub(crate) fn always() -> Vec<(&'static str, Arc<dyn RawHandler>)> {
     vec![
         #[cfg(feature = "cli")]
-        (::render::KIND, Arc::new(render::Render)),
+        (tenure_render::KIND, Arc::new(render::Render)),
         ("tenure.noop", Arc::new(Noop)),
         ("tenure.echo", Arc::new(Echo)),
         (Sleep::NAME, Arc::new(Typed(Sleep))),

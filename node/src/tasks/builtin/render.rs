@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use render::{FRAMES, RenderedFrame, picture};
-use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::TaskCx;
-use sdk::handler::task_error::TaskError;
+use tenure_render::{FRAMES, RenderedFrame, picture};
+use tenure_sdk::handler::task::RawHandler;
+use tenure_sdk::handler::task_cx::TaskCx;
+use tenure_sdk::handler::task_error::TaskError;
 
 /// The handler that draws the frame whose number is the payload, and returns it as a PNG file.
 #[derive(Debug)]

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use protocol::Fence;
-use protocol::worker::Address;
+use tenure_protocol::Fence;
+use tenure_protocol::worker::Address;
 
 use super::Relayed;
 

@@ -28,11 +28,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
-use protocol::Fence;
-use protocol::sorting::CollectTree as _;
-use protocol::state::Delivery;
-use protocol::worker::{HandoutInput, Input, Loan, OutsideInput};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_protocol::Fence;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::worker::{HandoutInput, Input, Loan, OutsideInput};
+use tenure_state::Delivery;
 use tokio::sync::Notify;
 
 use super::{HttpWorkerTable, HttpWorkers, Relayed, RelayedAttempt, unknown};
@@ -204,7 +204,7 @@ impl HttpWorkers {
         let queued = others.into_iter().filter(|relayed| relayed.is_free_for(worker));
         let (mut response, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(queued).filter(|relayed| !relayed.attempt.cx.is_cancelled()) {
-            bytes += relayed.attempt.payload.len() + protocol::state::header_bytes(relayed.attempt.cx.headers());
+            bytes += relayed.attempt.payload.len() + tenure_state::header_bytes(relayed.attempt.cx.headers());
             // The first attempt is sent whatever its size.
             let is_too_large = !response.is_empty() && bytes > FETCHED_MAX;
             if response.len() == capacity || is_too_large {

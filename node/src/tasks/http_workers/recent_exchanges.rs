@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use protocol::Fence;
+use tenure_protocol::Fence;
 
 /// The recent reports and responses of one worker.
 #[derive(Default)]

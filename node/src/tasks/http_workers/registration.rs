@@ -21,16 +21,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::sorting::CollectTree as _;
-use protocol::state::bounds::MAX_KIND;
-use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
-use protocol::worker::{self, Address, ExternalWorkerEvent, Input, Moved, OutsideInput, PollFacts};
-use protocol::{Fence, Incarnation, NodeId};
-use sdk::error::Error;
-use sdk::os::service_thread::vital;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::worker::{self, Address, ExternalWorkerEvent, Input, Moved, OutsideInput, PollFacts};
+use tenure_protocol::{Fence, Incarnation, NodeId};
+use tenure_sdk::error::Error;
+use tenure_sdk::os::service_thread::vital;
+use tenure_state::bounds::MAX_KIND;
+use tenure_state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
 use tokio::sync::watch;
 
 use super::{HttpWorkerRecord, HttpWorkerTable, HttpWorkers, RecentExchanges, unknown};
@@ -154,7 +154,7 @@ impl HttpWorkers {
         let replaced = table.workers.insert(id.clone(), worker);
         table.secrets.insert(address.worker, id.clone());
         if offer.label.is_empty() {
-            offer.label = api::types::short(address.worker);
+            offer.label = tenure_api::types::short(address.worker);
         }
         let registration = Box::new(worker::WorkerRegistration { program, offer, gpu_ids, moved });
         // The state machine must learn of the new stay before the handlers of an earlier stay end below. Their ends
@@ -353,9 +353,9 @@ pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
     // The id is the first eight bytes of `hash(hash(secret) XOR token)`, and is never zero.
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(secret.bytes()).for_each(|(byte, of_secret)| *byte = of_secret);
-    let mut mixed = security::token_hash(&bytes);
+    let mut mixed = tenure_security::token_hash(&bytes);
     mixed.iter_mut().zip(token.map_or([0; 32], |token| token.0)).for_each(|(byte, of_token)| *byte ^= of_token);
-    let hash = security::token_hash(&mixed);
+    let hash = tenure_security::token_hash(&mixed);
     NodeId(hash.first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1)))
 }
 

@@ -3,12 +3,12 @@
 use std::pin::pin;
 
 use futures_util::FutureExt as _;
-use protocol::master::Grant;
-use protocol::state::{Delivery, Program};
-use protocol::worker::{Allocation, ExternalWorkerEvent, RunOrder};
-use protocol::{Attempt, Epoch, SessionId, TaskId};
-use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::TaskCx;
+use tenure_protocol::master::Grant;
+use tenure_protocol::worker::{Allocation, ExternalWorkerEvent, RunOrder};
+use tenure_protocol::{Attempt, Epoch, SessionId, TaskId};
+use tenure_sdk::handler::task::RawHandler;
+use tenure_sdk::handler::task_cx::TaskCx;
+use tenure_state::{Delivery, Program};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -371,7 +371,7 @@ async fn an_invalid_offer_and_a_kind_of_the_node_itself_are_refused() {
 
 #[tokio::test]
 async fn a_registration_that_stalls_beyond_its_ttl_can_be_retried() {
-    let expired = ExternalWorkerEvent::Ended(Some(protocol::state::Refused::SessionExpired));
+    let expired = ExternalWorkerEvent::Ended(Some(tenure_state::Refused::SessionExpired));
     for event in [ExternalWorkerEvent::Silent, ExternalWorkerEvent::Ended(None), expired] {
         let fixture = Fixture::new();
         let new = fixture.request(&["resize"], 1);

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::router::Router;
-use actors::{Clock, KeptSession, Remote};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::CallWork;
-use protocol::state::{Answer, Host, OpenSession};
-use protocol::version::Version;
-use protocol::{SessionId, UnixTime};
-use sdk::client::{self, Backend};
-use sdk::coordination::pause::Pause;
-use sdk::error::Error;
+use tenure_actors::router::Router;
+use tenure_actors::{Clock, KeptSession, Remote};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::version::Version;
+use tenure_protocol::{SessionId, UnixTime};
+use tenure_sdk::client::{self, Backend};
+use tenure_sdk::coordination::pause::Pause;
+use tenure_sdk::error::Error;
+use tenure_state::{Answer, Host, OpenSession};
 
 use crate::node::LocalBackend;
 
@@ -97,7 +97,7 @@ impl Backend for External {
         self.remote.client().calls()
     }
 
-    fn cluster(&self) -> Option<protocol::ClusterId> {
+    fn cluster(&self) -> Option<tenure_protocol::ClusterId> {
         self.remote.cluster()
     }
 

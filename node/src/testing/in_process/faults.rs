@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use harness::chaos::{Chaos, Holder, ProcessId, Target, Timeline, holders, names, pairs_across};
-use platform::switches::Switches;
-use protocol::{Profile, Revision};
-use sdk::client::Client;
-use sdk::error::{Error, StartError};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::chaos::{Chaos, Holder, ProcessId, Target, Timeline, holders, names, pairs_across};
+use tenure_platform::switches::Switches;
+use tenure_protocol::{Profile, Revision};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::{Error, StartError};
 
 use super::{InProcessNode, NodeSettings, TIMEOUT, TestCluster, check_size};
 use crate::testing::chaos::{self, Caller};

@@ -7,7 +7,7 @@
 //!
 //! A task is *acknowledged* once a client has received the response to its submission. For the check of
 //! linearizability, each call is converted into an *act*: an operation on a simple model, with the times of its start
-//! and end. A key is modelled as a *register*, a single value that is read and written. `protocol::linearizability`
+//! and end. A key is modelled as a *register*, a single value that is read and written. `tenure_protocol::linearizability`
 //! then searches for an order of the acts that explains all responses.
 //!
 //! # Invariants
@@ -20,18 +20,18 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::CallWork;
-use protocol::effects::Role;
-use protocol::linearizability::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::effects::Role;
+use tenure_protocol::linearizability::{
     self, CancelAnswer, ModelEnd, ObservedStage, RegisterAct, RegisterModel, TaskAct, TaskModel, Timed, WriteAnswer,
 };
-use protocol::state::{
+use tenure_protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{
     Answer, Delivery, HistoryEvent, KeyOperation, Operation, Outcome, Put, Query, Refused, StepAction, Submitted,
     Suspension, TaskEffect, TaskSpec, TaskState, TaskView,
 };
-use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
 
 use super::recorder::{CallRecorder, CheckedCall, Recordings};
 

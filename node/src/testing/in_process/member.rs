@@ -12,20 +12,20 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::{Clock, Frozen, HistorySettings, NodeRuntime, Settings, Storage, Transport};
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
-use harness::chaos::names;
-use protocol::NodeId;
-use protocol::archive::{ArchiveMode, ArchiveSettings};
-use protocol::replica::{Compaction, REPLACE_AFTER};
-use protocol::state::WorkerOffer;
-use sdk::actors::host::{ActorHosts, Hosted};
-use sdk::client::Client;
-use sdk::coordination::pause::Pause;
-use sdk::error::{Error, StartError};
-use sdk::handler::gpus;
-use sdk::start;
+use tenure_actors::{Clock, Frozen, HistorySettings, NodeRuntime, Settings, Storage, Transport};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::chaos::names;
+use tenure_protocol::NodeId;
+use tenure_protocol::archive::{ArchiveMode, ArchiveSettings};
+use tenure_protocol::replica::{Compaction, REPLACE_AFTER};
+use tenure_sdk::actors::host::{ActorHosts, Hosted};
+use tenure_sdk::client::Client;
+use tenure_sdk::coordination::pause::Pause;
+use tenure_sdk::error::{Error, StartError};
+use tenure_sdk::handler::gpus;
+use tenure_sdk::start;
+use tenure_state::WorkerOffer;
 use tokio::task::JoinHandle;
 
 use super::backends::OfNode;
@@ -182,7 +182,7 @@ fn start_application(cluster: &TestCluster, own: &NodeSettings, threads: &Thread
         let (node, name, panics) = (node.clone(), name.clone(), cluster.panics.clone());
         tokio::spawn(async move {
             if let Err(payload) = AssertUnwindSafe(async { main(node).await }).catch_unwind().await {
-                panics.fail(format!("the application on {name} panicked: {}", actors::panic_message(&*payload)));
+                panics.fail(format!("the application on {name} panicked: {}", tenure_actors::panic_message(&*payload)));
             }
         });
     }
@@ -215,7 +215,7 @@ fn runtime_settings(
         is_join_recalled: false,
         founding_delay: Duration::ZERO,
         had_others: false,
-        notes: actors::NoteFiles::default(),
+        notes: tenure_actors::NoteFiles::default(),
         known: Vec::new(),
         voters: None,
         profile: cluster.profile,
@@ -229,7 +229,7 @@ fn runtime_settings(
         }
         .into(),
         history: HistorySettings::default(),
-        cron: api::cron::next,
+        cron: tenure_api::cron::next,
         compaction: Compaction::default(),
         build: builder::build(),
         clock,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::state::KindView;
-use sdk::client::Client;
+use tenure_sdk::client::Client;
+use tenure_state::KindView;
 
 use crate::tasks::registry::{Registry, warn};
 

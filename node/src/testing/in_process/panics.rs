@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once, OnceLock};
 
-use harness::chaos::Timeline;
 use parking_lot::Mutex;
+use tenure_harness::chaos::Timeline;
 
 /// The panics of one cluster.
 #[derive(Clone)]

@@ -10,19 +10,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::{Executor, KeptSession, KnownMaster, ResultReporter, WorkerLease};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Answer, OpenSession, Operation, Outcome, Query, StepAction};
-use protocol::version::Version;
-use protocol::worker::{AbortCause, RunOrder};
-use protocol::{Attempt, Fence, SessionId};
-use sdk::client::Backend;
-use sdk::coordination::pause::Pause;
-use sdk::error::Error;
-use sdk::handler::slot::Slot;
+use tenure_actors::{Executor, KeptSession, KnownMaster, ResultReporter, WorkerLease};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::version::Version;
+use tenure_protocol::worker::{AbortCause, RunOrder};
+use tenure_protocol::{Attempt, Fence, SessionId};
+use tenure_sdk::client::Backend;
+use tenure_sdk::coordination::pause::Pause;
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::slot::Slot;
+use tenure_state::{Answer, OpenSession, Operation, Outcome, Query, StepAction};
 use tokio::sync::watch;
 
 use crate::tasks::executor::Handlers;
@@ -148,11 +148,11 @@ impl<B: Backend> Backend for Recording<B> {
         self.inner.end(session);
     }
 
-    fn host(&self) -> Option<protocol::state::Host> {
+    fn host(&self) -> Option<tenure_state::Host> {
         self.inner.host()
     }
 
-    fn router(&self) -> Option<actors::router::Router> {
+    fn router(&self) -> Option<tenure_actors::router::Router> {
         self.inner.router()
     }
 
@@ -160,7 +160,7 @@ impl<B: Backend> Backend for Recording<B> {
         self.inner.calls()
     }
 
-    fn cluster(&self) -> Option<protocol::ClusterId> {
+    fn cluster(&self) -> Option<tenure_protocol::ClusterId> {
         self.inner.cluster()
     }
 
@@ -168,7 +168,7 @@ impl<B: Backend> Backend for Recording<B> {
         self.inner.version()
     }
 
-    fn date(&self) -> protocol::UnixTime {
+    fn date(&self) -> tenure_protocol::UnixTime {
         self.inner.date()
     }
 

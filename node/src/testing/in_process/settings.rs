@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use protocol::Profile;
-use protocol::state::Resources;
-use sdk::actors::host::Hosted;
-use sdk::actors::{DurableActor, durable};
+use tenure_protocol::Profile;
+use tenure_sdk::actors::host::Hosted;
+use tenure_sdk::actors::{DurableActor, durable};
 #[cfg(feature = "ractor-0-16")]
-use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
-use sdk::client::Client;
-use sdk::error::StartError;
-use sdk::handler::task::{RawHandler, TaskHandler};
+use tenure_sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::StartError;
+use tenure_sdk::handler::task::{RawHandler, TaskHandler};
+use tenure_state::Resources;
 
 use super::TestCluster;
 use crate::tasks::registry::Registry;
@@ -200,7 +200,7 @@ macro_rules! node_methods {
             pub fn singleton<A: ractor::Actor>(
                 mut self,
                 name: &str,
-                make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+                make: impl Fn(tenure_protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
             ) -> Self {
                 self.settings().hosted.push(singleton::hosted(name.into(), move |cx| make(cx.fence())));
                 self

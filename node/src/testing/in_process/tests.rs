@@ -7,10 +7,10 @@ use std::future::IntoFuture as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use protocol::state::{Answer, Query, Stalls, TaskState};
-use protocol::{NodeId, Revision};
-use sdk::handler::task::TaskHandler;
-use sdk::keys::kv::{held, put};
+use tenure_protocol::{NodeId, Revision};
+use tenure_sdk::handler::task::TaskHandler;
+use tenure_sdk::keys::kv::{held, put};
+use tenure_state::{Answer, Query, Stalls, TaskState};
 
 use super::recorder::CheckedCall;
 use super::*;
@@ -72,7 +72,7 @@ async fn the_longest_duration_means_for_ever_or_is_refused() {
     quick().start_in(endless).await.unwrap();
     let task = quick().retries(u32::MAX).deadline_in(endless).await.unwrap();
     assert!(matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. }));
-    let waiting = sdk::tasks::search::Purge { since: Some(endless), ..Default::default() };
+    let waiting = tenure_sdk::tasks::search::Purge { since: Some(endless), ..Default::default() };
     assert_eq!(client.purge_tasks(waiting).await.unwrap(), 1);
 }
 
@@ -199,7 +199,7 @@ async fn a_history_that_cannot_be_true_is_told_with_its_evidence() {
     };
     let two_masters = |history: &mut History| {
         let mut view = history.seen.views.iter().find(|view| view.mastership.leader.is_some()).unwrap().clone();
-        view.mastership.leader = Some(protocol::NodeId(1));
+        view.mastership.leader = Some(tenure_protocol::NodeId(1));
         history.seen.views.push(view);
     };
     assert!(fails(&two_masters, History::assert_single_master_per_epoch).contains("more than one master"));
@@ -262,7 +262,7 @@ async fn a_right_outlives_the_master_also_where_elections_take_long() {
 }
 
 /// Returns the epoch and the leader that a running node sees.
-fn leadership(cluster: &TestCluster, index: usize) -> (protocol::Epoch, Option<NodeId>) {
+fn leadership(cluster: &TestCluster, index: usize) -> (tenure_protocol::Epoch, Option<NodeId>) {
     let node_runtime = cluster.members[index].running().expect("the node runs");
     let view = *node_runtime.mastership().borrow();
     (view.epoch, view.leader)

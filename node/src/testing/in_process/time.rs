@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::StatusReader;
-use protocol::state::{DueWork, Outlook};
+use tenure_actors::StatusReader;
+use tenure_state::{DueWork, Outlook};
 
 use super::{POLL, TestCluster};
 use crate::tasks::registry::warn;
@@ -51,7 +51,7 @@ impl TestCluster {
     /// If the duration is longer than 100 years, or if the cluster has no master for a minute.
     pub async fn advance(&self, duration: Duration) {
         assert!(duration <= ADVANCE_MAX, "a test cluster advances by at most 100 years, not by {duration:?}");
-        self.timeline.note(format_args!("advance the time by {}", api::parse::duration_text(duration)));
+        self.timeline.note(format_args!("advance the time by {}", tenure_api::parse::duration_text(duration)));
         let (mut remaining, mut stuck) = (duration, BTreeSet::new());
         let (mut master, mut outlook) = self.finish_due_work(&mut stuck).await;
         // A skip moves both the date and the cluster time. If the master is deposed before the skip is committed, only

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use harness::chaos::Timeline;
-use harness::{Application, Processes, Rules, Settings, Testbed};
-use protocol::Profile;
-use sdk::error::StartError;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::chaos::Timeline;
+use tenure_harness::{Application, Processes, Rules, Settings, Testbed};
+use tenure_protocol::Profile;
+use tenure_sdk::error::StartError;
 
 use super::supervised::Supervised;
 use super::{CLUSTER, ProcessCluster, directory, failed, located};

@@ -11,14 +11,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::cluster::status;
-use api::types::{Role, Status};
-use harness::ProxyState;
-use harness::chaos::{Chaos, Target as _, Timeline, names};
-use protocol::Profile;
-use sdk::client::Client;
-use sdk::error::StartError;
-use sdk::remote::ClientSettings;
+use tenure_api::cluster::status;
+use tenure_api::types::{Role, Status};
+use tenure_harness::ProxyState;
+use tenure_harness::chaos::{Chaos, Target as _, Timeline, names};
+use tenure_protocol::Profile;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::StartError;
+use tenure_sdk::remote::ClientSettings;
 
 pub use self::builder::ProcessBuilder;
 use self::supervised::{Borrowed, RETURNED, Supervised};
@@ -101,7 +101,7 @@ impl ProcessCluster {
         loop {
             assert!(tokio::time::Instant::now() < deadline, "no node has become master within {timeout:?}");
             for index in self.testbed.with(|testbed| testbed.running()) {
-                let status = harness::ask::<Status>(self.http_address(index), &status::STATUS.path(())).await;
+                let status = tenure_harness::ask::<Status>(self.http_address(index), &status::STATUS.path(())).await;
                 if status.is_some_and(|status| status.role == Role::Leader && status.master_is_fresh) {
                     return index;
                 }
@@ -381,7 +381,7 @@ fn located(program: PathBuf) -> PathBuf {
     if program.is_file() { std::path::absolute(&program).unwrap_or(program) } else { program }
 }
 
-fn failed(error: harness::StartError) -> StartError {
+fn failed(error: tenure_harness::StartError) -> StartError {
     StartError::new(error.into())
 }
 

@@ -7,8 +7,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use harness::Testbed;
 use parking_lot::Mutex;
+use tenure_harness::Testbed;
 
 /// The testbed of a cluster. It is missing while an operation has it, which then supervises it.
 pub(super) struct Supervised(Arc<Mutex<Option<Testbed>>>);
@@ -22,7 +22,7 @@ pub(super) struct Borrowed<'a> {
 impl Supervised {
     pub(super) fn new(testbed: Testbed) -> Self {
         let shared = Arc::new(Mutex::new(Some(testbed)));
-        harness::runtime().spawn(supervise(Arc::downgrade(&shared)));
+        tenure_harness::runtime().spawn(supervise(Arc::downgrade(&shared)));
         Self(shared)
     }
 

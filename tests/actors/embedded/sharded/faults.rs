@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use protocol::state::{
-    Answer, KindSettings, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, Stalls, StuckCause,
-};
 use ractor_cluster::RactorClusterMessage;
-use sdk::client::ClientInternals as _;
 use tenure::actor::{ActorFailure, Sharded};
 use tenure::prelude::*;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{
+    Answer, KindSettings, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, Stalls, StuckCause,
+};
 
 use super::diary::{Diary, Entry, Request};
 use super::{LONG, diaries, host_of, on_one_and_three_nodes, until, with_cluster, with_diaries};

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use protocol::version::Version;
 use tenure::actor::{ActorFailure, Next, Sharded, Subscription};
 use tenure::prelude::*;
+use tenure_protocol::version::Version;
 
 use super::diary::{Diary, Entry, Request};
 use super::{LONG, diaries, host_of, on_one_and_three_nodes, until, with_diaries};

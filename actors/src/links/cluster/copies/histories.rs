@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::history::History;
+use tenure_protocol::history::History;
 use tokio::sync::{mpsc, oneshot};
 
 use super::super::hello::{Answer, Hello};

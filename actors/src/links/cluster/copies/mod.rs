@@ -21,11 +21,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use platform::local_users::{LocalUsers, PeerUser};
-use platform::partition;
-use protocol::history::History;
-use protocol::{Incarnation, NodeId};
-use security::Tls;
+use tenure_platform::local_users::{LocalUsers, PeerUser};
+use tenure_platform::partition;
+use tenure_protocol::history::History;
+use tenure_protocol::{Incarnation, NodeId};
+use tenure_security::Tls;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

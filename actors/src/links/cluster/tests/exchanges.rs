@@ -2,8 +2,8 @@
 
 use std::future::ready;
 
-use protocol::files::{FileId, FileKind};
-use protocol::{Attempt, TaskId};
+use tenure_protocol::files::{FileId, FileKind};
+use tenure_protocol::{Attempt, TaskId};
 
 use super::*;
 use crate::links::cluster::exchange::{ExchangeRequest, connect};

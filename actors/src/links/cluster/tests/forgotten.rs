@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test]
 async fn a_forgotten_connection_is_replaced_before_it_is_closed() {
     let ((a, mut inbox_a), (b, mut inbox_b)) = (start(identity(1)).await, start(identity(2)).await);
-    a.replace_stalled_links(&protocol::Profile::DEV);
+    a.replace_stalled_links(&tenure_protocol::Profile::DEV);
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     a.set_targets(vec![DialTarget { addr: proxy.local_addr().unwrap(), node: None }]);
     let (accepted, mut connections) = mpsc::unbounded_channel();

@@ -54,7 +54,7 @@ impl Drop for Other {
 #[ignore = "runs in a process of its own, started by other tests"]
 async fn the_other_process() {
     let Ok(orders) = std::env::var("TENURE_TEST_OTHER") else { return };
-    platform::system().die_with_parent().expect("a process may choose how it ends");
+    tenure_platform::system().die_with_parent().expect("a process may choose how it ends");
     let words: Vec<&str> = orders.split(' ').collect();
     let incarnation = Incarnation(words[2].parse().expect("a number"));
     let (links, mut inbox) = start(LinkIdentity { incarnation, ..identity(words[1].parse().expect("a number")) }).await;
@@ -178,7 +178,7 @@ async fn a_copy_finds_its_original_before_it_is_heard() {
     let [(a, _inbox_a), (b, _inbox_b)] = two().await;
     let copy = LinkIdentity { incarnation: Incarnation(9), ..identity(2) };
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-    let history = protocol::history::History::default();
+    let history = tenure_protocol::history::History::default();
     let find =
         async |known: &[SocketAddr]| find_original(&copy, &history, nowhere, None, false, known.iter().copied()).await;
     assert_eq!(find(&[a.address()]).await, Some(b.address()), "the others know");

@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use protocol::files::{FileId, FileRef, Intent};
-use protocol::state::WorkerList;
-use protocol::{NodeId, wire};
-use security::{CertificateName, KeyPair, KeyringFiles, Secret, token_hash, worker_id};
 use tempfile::TempDir;
+use tenure_protocol::files::{FileId, FileRef, Intent};
+use tenure_protocol::{NodeId, wire};
+use tenure_security::{CertificateName, KeyPair, KeyringFiles, Secret, token_hash, worker_id};
+use tenure_state::WorkerList;
 use tokio::net::TcpStream;
 
 use super::super::*;
@@ -220,7 +220,7 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
 
     let (pair, token) = (KeyPair::generate(), keys.join_token(vec![]).unwrap());
     let node = NodeId(pair.node());
-    let newcomer = security::Newcomer::with_token("photos", &pair, &token).unwrap();
+    let newcomer = tenure_security::Newcomer::with_token("photos", &pair, &token).unwrap();
     let give = async {
         let request: CredentialsRequest = wanted.recv().await.unwrap();
         assert_eq!((worker_id(&request.key), request.name.as_str()), (pair.node(), "w"));
@@ -258,7 +258,7 @@ async fn only_members_read_the_output_of_the_node_that_they_expect() {
     let part = OutputPart { offset: 3, bytes, is_last: true };
     let served = part.clone();
     a.output().unwrap().serve(move |_, _| std::future::ready(served.clone()));
-    let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
+    let attempt = tenure_protocol::Attempt { task: tenure_protocol::TaskId(1), number: 1 };
     let question = OutputQuestion { attempt, offset: 3, wait: Duration::ZERO };
     let read = async |from: &Node, node| {
         from.0.output().unwrap().read(NodeId(node), a.address(), question, LogView::default()).await

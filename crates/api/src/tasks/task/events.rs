@@ -1,6 +1,5 @@
 //! The events in the history of a task.
 
-use protocol::state;
 use serde::{Deserialize, Serialize};
 
 /// An event in the history of a task.
@@ -96,25 +95,25 @@ words! {
     }
 }
 
-impl From<state::FailureCause> for FailureCause {
-    fn from(cause: state::FailureCause) -> Self {
+impl From<tenure_state::FailureCause> for FailureCause {
+    fn from(cause: tenure_state::FailureCause) -> Self {
         match cause {
-            state::FailureCause::Exited => Self::Exited,
-            state::FailureCause::TimedOut => Self::TimedOut,
-            state::FailureCause::NotStarted => Self::NotStarted,
-            state::FailureCause::NoDirectory => Self::NoDirectory,
+            tenure_state::FailureCause::Exited => Self::Exited,
+            tenure_state::FailureCause::TimedOut => Self::TimedOut,
+            tenure_state::FailureCause::NotStarted => Self::NotStarted,
+            tenure_state::FailureCause::NoDirectory => Self::NoDirectory,
         }
     }
 }
 
-impl From<state::ReleaseCause> for ReleaseCause {
-    fn from(cause: state::ReleaseCause) -> Self {
+impl From<tenure_state::ReleaseCause> for ReleaseCause {
+    fn from(cause: tenure_state::ReleaseCause) -> Self {
         match cause {
-            state::ReleaseCause::Evidence => Self::Evidence,
-            state::ReleaseCause::SessionEnded => Self::SessionEnded,
-            state::ReleaseCause::NotHeld => Self::NotHeld,
-            state::ReleaseCause::TimedOut => Self::TimedOut,
-            state::ReleaseCause::HandedBack => Self::HandedBack,
+            tenure_state::ReleaseCause::Evidence => Self::Evidence,
+            tenure_state::ReleaseCause::SessionEnded => Self::SessionEnded,
+            tenure_state::ReleaseCause::NotHeld => Self::NotHeld,
+            tenure_state::ReleaseCause::TimedOut => Self::TimedOut,
+            tenure_state::ReleaseCause::HandedBack => Self::HandedBack,
         }
     }
 }

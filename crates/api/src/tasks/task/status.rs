@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{
@@ -260,21 +259,21 @@ words! {
     }
 }
 
-impl From<&state::TaskState> for TaskState {
-    fn from(state: &state::TaskState) -> Self {
+impl From<&tenure_state::TaskState> for TaskState {
+    fn from(state: &tenure_state::TaskState) -> Self {
         state.stage().into()
     }
 }
 
-impl From<state::TaskStage> for TaskState {
-    fn from(stage: state::TaskStage) -> Self {
+impl From<tenure_state::TaskStage> for TaskState {
+    fn from(stage: tenure_state::TaskStage) -> Self {
         match stage {
-            state::TaskStage::Pending => Self::Pending,
-            state::TaskStage::Assigned => Self::Assigned,
-            state::TaskStage::Done => Self::Done,
-            state::TaskStage::Failed => Self::Failed,
-            state::TaskStage::Cancelled => Self::Cancelled,
-            state::TaskStage::Lost => Self::Lost,
+            tenure_state::TaskStage::Pending => Self::Pending,
+            tenure_state::TaskStage::Assigned => Self::Assigned,
+            tenure_state::TaskStage::Done => Self::Done,
+            tenure_state::TaskStage::Failed => Self::Failed,
+            tenure_state::TaskStage::Cancelled => Self::Cancelled,
+            tenure_state::TaskStage::Lost => Self::Lost,
         }
     }
 }

@@ -1,4 +1,4 @@
-use api::types::Failing;
+use tenure_api::types::Failing;
 
 use super::*;
 use crate::cluster::node_facts::contacts;

@@ -6,10 +6,10 @@
 
 mod watch;
 
-use api::cluster::status;
-use api::diagnostic::Diagnostic;
-use api::types::{Document, Failing, Member, Part, Presence};
 use serde_json::json;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Document, Failing, Member, Part, Presence};
 
 use crate::cluster::fleet::{self, FleetFilterArgs, RowSelection};
 use crate::shell::exit::Exit;

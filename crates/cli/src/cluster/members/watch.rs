@@ -12,12 +12,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::diagnostic::Diagnostic;
-use api::types::{Document, Member, Part, Presence};
 use serde::Serialize;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Document, Member, Part, Presence};
 
 use super::{Args, failure, show};
 use crate::cluster::fleet;
@@ -156,7 +156,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests {
-    use api::types::Failing;
+    use tenure_api::types::Failing;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The lines of `tenure status` about memory and the archive.
 
-use api::types::{ArchiveStatus, MemoryStatus};
+use tenure_api::types::{ArchiveStatus, MemoryStatus};
 
 use crate::cluster::quota::size;
 use crate::shell::times;

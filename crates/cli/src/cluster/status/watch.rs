@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{ClusterProblems, Document, Member, Status};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{ClusterProblems, Document, Member, Status};
 
 use super::{lines, read_members};
 use crate::cluster::{fleet, problems};
@@ -92,7 +92,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
-    use api::types::{Counts, Unready, WaitsFor};
+    use tenure_api::types::{Counts, Unready, WaitsFor};
 
     use super::*;
 

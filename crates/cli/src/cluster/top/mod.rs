@@ -13,12 +13,12 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task;
-use protocol::TaskId;
 use snapshot::{ClusterSnapshot, NodeDocuments, epoch_age};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task;
+use tenure_protocol::TaskId;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use view::TopView;

@@ -8,16 +8,16 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::cluster::{monitoring, status};
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::{kinds, limits, task};
-use api::types::{
-    ClusterProblems, Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Status, Task, Tasks, TasksQuery,
-};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::cluster::{monitoring, status};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::{kinds, limits, task};
+use tenure_api::types::{
+    ClusterProblems, Kind, Kinds, Limit, Limits, Member, Members, PageQuery, Status, Task, Tasks, TasksQuery,
+};
 
 use crate::cluster::node_facts::{address, contacts, epoch_age_s};
 use crate::cluster::problems;
@@ -109,7 +109,7 @@ impl ClusterSnapshot {
 }
 
 fn parse<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
-    api::types::from_json(&document)
+    tenure_api::types::from_json(&document)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot read the node's response: {error}")))
 }
 

@@ -9,8 +9,8 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
-use protocol::sorting::OrderBy as _;
+use tenure_api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::ViewUpdate;
 use super::snapshot::{ClusterSnapshot, RUNNING_MAX};

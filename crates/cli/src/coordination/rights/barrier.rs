@@ -1,9 +1,9 @@
 //! `tenure barrier`: waits until enough clients have arrived.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::NewClaim;
-use protocol::state::{RightId, RightKind};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::NewClaim;
+use tenure_state::{RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{FOREVER, claim_once, myself};

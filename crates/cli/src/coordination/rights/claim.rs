@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
-use api::client::LONG_POLL;
-use api::coordination::rights;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Claim, ClaimQuery, ClaimState, Document, NewClaim};
-use protocol::state::RightId;
+use tenure_api::client::LONG_POLL;
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Claim, ClaimQuery, ClaimState, Document, NewClaim};
+use tenure_state::RightId;
 use tokio::time::Instant;
 
 use super::naming::named;
@@ -131,7 +131,7 @@ fn session_ended(session: &HeldSession, right: &RightId) -> Diagnostic {
 
 /// Returns the value that is shown beside a claim: the host name and the id of this process.
 pub(crate) fn myself() -> String {
-    api::types::ClientProcess::own().to_string()
+    tenure_api::types::ClientProcess::own().to_string()
 }
 
 /// A wait without a practical limit.

@@ -1,10 +1,10 @@
 //! `tenure counter`: changes, prints, lists and removes counters.
 
-use api::coordination::{counters, rights};
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::{Addition, CountersQuery};
 use serde_json::json;
+use tenure_api::coordination::{counters, rights};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::{Addition, CountersQuery};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -7,12 +7,12 @@
 //! `Under` holds the command line to run and the flags for the session. The command runs below a *guardian*, a separate
 //! process that supervises it.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::NewClaim;
 use nix::sys::signal::Signal;
-use protocol::Nanos;
-use protocol::state::{RightId, RightKind};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::NewClaim;
+use tenure_protocol::Nanos;
+use tenure_state::{RightId, RightKind};
 use tokio::sync::watch;
 
 use super::claim::FOREVER;

@@ -7,10 +7,10 @@ use std::ffi::{OsStr, OsString};
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::parse;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use tenure_api::parse;
 use tokio::sync::watch;
 
 use crate::shell::output::Output;

@@ -4,12 +4,12 @@
 //! further pages exist. Such a list is *incomplete*. `Cluster::holders` reads all pages, and so returns a *complete*
 //! list.
 
-use api::client::{Cluster, LONG_POLL};
-use api::coordination::rights::{self, RightQuery};
-use api::diagnostic::Diagnostic;
-use api::types::{Document, Holder, Right, Waiter};
-use protocol::Revision;
-use protocol::state::RightId;
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::coordination::rights::{self, RightQuery};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Document, Holder, Right, Waiter};
+use tenure_protocol::Revision;
+use tenure_state::RightId;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

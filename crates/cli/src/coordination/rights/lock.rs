@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::NewClaim;
-use protocol::state::{RightId, RightKind};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::NewClaim;
+use tenure_state::{RightId, RightKind};
 
 use super::claim::myself;
 use super::under::{OnSuccess, Under, run_under};

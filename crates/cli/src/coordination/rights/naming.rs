@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::coordination::rights;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Holder, Right};
-use protocol::state::{RightId, RightKind};
+use tenure_api::client::Cluster;
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Holder, Right};
+use tenure_state::{RightId, RightKind};
 
 use crate::shell::value::cell;
 

@@ -1,9 +1,9 @@
 //! `tenure once`: runs a command unless it has succeeded before.
 
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::NewClaim;
-use protocol::state::{RightId, RightKind};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::NewClaim;
+use tenure_state::{RightId, RightKind};
 
 use super::claim::{FOREVER, myself};
 use super::under::{OnSuccess, Under, run_under};

@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::coordination::rights;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::{Encoding, NewClaim, NewItem, RightRow, RightsQuery};
-use protocol::state::{RightId, RightKind};
 use serde_json::json;
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::{Encoding, NewClaim, NewItem, RightRow, RightsQuery};
+use tenure_state::{RightId, RightKind};
 
 use super::claim::FOREVER;
 use super::under::{OnSuccess, Under, run_under};

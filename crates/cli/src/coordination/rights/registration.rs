@@ -20,12 +20,12 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::coordination::{rights, sessions};
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{NewClaim, NewSession, Session, millis};
-use protocol::state::RightId;
-use sdk::os::process_watch::WatchedSession;
+use tenure_api::client::Cluster;
+use tenure_api::coordination::{rights, sessions};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{NewClaim, NewSession, Session, millis};
+use tenure_sdk::os::process_watch::WatchedSession;
+use tenure_state::RightId;
 use tokio::sync::watch;
 
 use crate::coordination::held_session::{end_session, release_session, watched};

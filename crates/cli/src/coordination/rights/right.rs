@@ -1,11 +1,11 @@
 //! `tenure right`: lists the locks and other coordination primitives in use, and shows their holders.
 
-use api::coordination::rights;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{RightRow, RightsQuery};
-use protocol::state::{RightId, RightKind};
 use serde_json::json;
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{RightRow, RightsQuery};
+use tenure_state::{RightId, RightKind};
 
 use super::holders;
 use crate::shell::exit::Exit;

@@ -12,13 +12,13 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::coordination::rights;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{Claim, ClaimState, NewClaim, OwnerQuery};
-use protocol::client::GuardPolicy;
-use protocol::state::{RightId, RightKind};
+use tenure_api::client::Cluster;
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{Claim, ClaimState, NewClaim, OwnerQuery};
+use tenure_protocol::client::GuardPolicy;
+use tenure_state::{RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{self, FOREVER, OVERTIME, PAUSE};

@@ -16,14 +16,14 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 
-use api::coordination::shards;
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{NewShardMember, ShardGrant, ShardMembership};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use nix::sys::signal::Signal;
-use protocol::client::GuardPolicy;
+use tenure_api::coordination::shards;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{NewShardMember, ShardGrant, ShardMembership};
+use tenure_protocol::client::GuardPolicy;
 use tokio::sync::watch;
 
 use super::runner::{RunnerCommand, ShardRunner};

@@ -15,10 +15,10 @@ mod runner;
 mod shard_session;
 mod view;
 
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::types::NewShardMember;
-use protocol::state::bounds::MAX_SHARDS;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::types::NewShardMember;
+use tenure_state::bounds::MAX_SHARDS;
 
 use super::rights::claim::myself;
 use super::rights::under::Under;

@@ -14,9 +14,9 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
-use protocol::backoff::Backoff;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::backoff::Backoff;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{sleep, timeout};
 

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, LONG_POLL};
-use api::coordination::shards::{self, ShardsQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{NewShardMember, ReleaseShards, ShardMembership};
-use protocol::Revision;
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::coordination::shards::{self, ShardsQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{NewShardMember, ReleaseShards, ShardMembership};
+use tenure_protocol::Revision;
 use tokio::sync::watch;
 
 use crate::shell::retry::retrying;

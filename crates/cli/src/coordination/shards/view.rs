@@ -1,14 +1,14 @@
 //! The list of the sets of shards, and the holders of one set.
 
-use api::client::LONG_POLL;
-use api::coordination::shards::{self, ShardsQuery};
-use api::diagnostic::{Code, Diagnostic};
-use api::pages::PageQuery;
-use api::types::{Document, ShardGrant, ShardMember, ShardSet, ShardSetRow};
-use protocol::Revision;
-use protocol::sorting::OrderBy as _;
-use protocol::state::shard_of;
 use serde_json::json;
+use tenure_api::client::LONG_POLL;
+use tenure_api::coordination::shards::{self, ShardsQuery};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::pages::PageQuery;
+use tenure_api::types::{Document, ShardGrant, ShardMember, ShardSet, ShardSetRow};
+use tenure_protocol::Revision;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_state::shard_of;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

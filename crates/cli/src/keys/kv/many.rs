@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::{folders, kv};
-use api::types::{Document, FoldersQuery, Key, KeysQuery, LevelEntry, TransactionAnswer};
-use api::{escaping, parse};
 use serde_json::{Value, json};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::{folders, kv};
+use tenure_api::types::{Document, FoldersQuery, Key, KeysQuery, LevelEntry, TransactionAnswer};
+use tenure_api::{escaping, parse};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -76,7 +76,7 @@ fn level_row(entry: &LevelEntry) -> Vec<String> {
 pub(super) async fn transact(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     // The source is always the file, never a value on the command line.
     let source = ByteSource::of(None, Some(file), ShortForms::None).expect("a file was named");
-    let body = source.read_within(api::types::BODY_MAX)?;
+    let body = source.read_within(tenure_api::types::BODY_MAX)?;
     let request =
         kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");
     // The random key is an idempotency key, which lets the client retry the request safely.

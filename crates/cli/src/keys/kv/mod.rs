@@ -10,12 +10,12 @@ mod watch;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::client::Request;
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::kv;
-use api::parse;
-use api::types::{Document, PutQuery, WrittenKey, encoded};
 use serde_json::json;
+use tenure_api::client::Request;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::kv;
+use tenure_api::parse;
+use tenure_api::types::{Document, PutQuery, WrittenKey, encoded};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, LONG_POLL};
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::kv;
-use api::types::{Document, KeyChange, KeyChanges, KeysQuery};
 use serde_json::{Value, json};
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::kv;
+use tenure_api::types::{Document, KeyChange, KeyChanges, KeysQuery};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

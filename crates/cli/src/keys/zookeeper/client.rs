@@ -11,17 +11,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::stream::Stream;
 use bytes::{Bytes, BytesMut};
-use security::PortClient;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use zookeeper::sasl;
-use zookeeper::wire::{
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::stream::Stream;
+use tenure_security::PortClient;
+use tenure_zookeeper::sasl;
+use tenure_zookeeper::wire::{
     self, AUTH_XID, Acl, ConnectRequest, Create, EVENT_XID, Header, PING_XID, Reply, Request, WatchNotification,
     Welcome, op,
 };
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 /// The reply of a server to one request.
 pub(crate) type ServerReply = Result<Reply, wire::Code>;
@@ -67,7 +67,9 @@ impl ZooKeeper {
         let stream = with_timeout(address, TcpStream::connect(address)).await?;
         stream.set_nodelay(true).map_err(|error| connection_error(address, error))?;
         let stream: Box<dyn Stream> = match tls {
-            Some(tls) => Box::new(with_timeout(address, tls.connect(api::address::host(address), stream)).await?),
+            Some(tls) => {
+                Box::new(with_timeout(address, tls.connect(tenure_api::address::host(address), stream)).await?)
+            }
             None => Box::new(stream),
         };
         let mut client = Self {

@@ -5,14 +5,14 @@
 //! cannot set versions, dates or sequence numbers. The sequence number can be raised indirectly, by creating and
 //! removing children, and the export does that at the end.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::tree;
-use api::types::{TreeKey, TreePath, TreeQuery, decoded};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::state::is_own;
-use zookeeper::wire::{self, Acl, Create, Reply, Request, op};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::tree;
+use tenure_api::types::{TreeKey, TreePath, TreeQuery, decoded};
+use tenure_state::is_own;
+use tenure_zookeeper::wire::{self, Acl, Create, Reply, Request, op};
 
 use super::{CopySummary, WINDOW, keys_below, refused};
 use crate::keys::zookeeper::client::{ZooKeeper, create};

@@ -8,15 +8,15 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::tree;
-use api::types::{ImportedTreeKey, TreeImport, coded};
-use protocol::state::Caller;
-use protocol::state::bounds::{MAX_ACCESS_BYTES, MAX_PATH};
-use protocol::wire::MAX_TREE_VALUE;
-use zookeeper::acl;
-use zookeeper::wire::{self, Acl, Reply, Request, Stat};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::tree;
+use tenure_api::types::{ImportedTreeKey, TreeImport, coded};
+use tenure_protocol::wire::MAX_TREE_VALUE;
+use tenure_state::Caller;
+use tenure_state::bounds::{MAX_ACCESS_BYTES, MAX_PATH};
+use tenure_zookeeper::acl;
+use tenure_zookeeper::wire::{self, Acl, Reply, Request, Stat};
 
 use super::kinds::{ZnodeKind, ZnodeKinds};
 use super::{CopySummary, NEEDS_AUTH, WINDOW, keys_below, refused};

@@ -16,8 +16,8 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use zookeeper::wire::op;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_zookeeper::wire::op;
 
 /// A kind of znode that ZooKeeper removes automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

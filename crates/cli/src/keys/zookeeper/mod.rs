@@ -13,12 +13,12 @@ mod kinds;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use protocol::state::is_path;
-use security::{KeyFiles, PortClient};
 use serde::Serialize;
-use zookeeper::wire::{self, Request};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_security::{KeyFiles, PortClient};
+use tenure_state::is_path;
+use tenure_zookeeper::wire::{self, Request};
 
 use crate::keys::zookeeper::client::ZooKeeper;
 use crate::shell::exit::Exit;

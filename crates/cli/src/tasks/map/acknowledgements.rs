@@ -15,12 +15,12 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::acknowledgements::ACKNOWLEDGE;
-use api::tasks::jobs;
-use api::types::{AcknowledgeTasks, DeliverJobTasks};
 use futures_util::stream::{self, StreamExt as _};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::acknowledgements::ACKNOWLEDGE;
+use tenure_api::tasks::jobs;
+use tenure_api::types::{AcknowledgeTasks, DeliverJobTasks};
 
 /// The tasks whose acknowledgements have not been sent yet.
 pub(super) struct Acknowledgements {

@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use protocol::wire::MAX_VALUE;
+use tenure_protocol::wire::MAX_VALUE;
 use tokio::sync::watch;
 
 use super::ended::EndedLine;

@@ -17,10 +17,10 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::{FusedFuture, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tenure_api::diagnostic::{Code, Diagnostic};
 use tokio::sync::mpsc;
 use tokio::task::coop::{consume_budget, unconstrained};
 

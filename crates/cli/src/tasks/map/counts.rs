@@ -1,7 +1,7 @@
 //! The progress line and the final summary of `tenure map`. A *line* is one line of its input, which runs as one task.
 
-use api::diagnostic::Diagnostic;
-use api::types::TaskState;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::TaskState;
 
 use super::ended::EndedLine;
 use crate::shell::exit::Exit;

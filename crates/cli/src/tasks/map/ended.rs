@@ -3,11 +3,11 @@
 //! `tenure map` submits one task for each line. `EndedLine` extracts from the finished task all that is needed to print
 //! the line's output, to explain a failure, and to decide if the line must run again.
 
-use api::diagnostic::Diagnostic;
-use api::migration::failure_of_command;
-use api::types::{self, ReleaseCause, TaskEvent, TaskEventKind, TaskState};
-use sdk::handler::exec;
 use serde::de::IgnoredAny;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::migration::failure_of_command;
+use tenure_api::types::{self, ReleaseCause, TaskEvent, TaskEventKind, TaskState};
+use tenure_sdk::handler::exec;
 
 use super::work::SubmittedLine;
 use crate::tasks::history;

@@ -8,11 +8,11 @@
 
 use std::collections::HashMap;
 
-use api::client::{Cluster, LONG_POLL};
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::types::{EndedTasks, Task, TasksQuery};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::types::{EndedTasks, Task, TasksQuery};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 

@@ -15,7 +15,7 @@ use std::io::{self, BufReader, Cursor, Read};
 use std::iter::Fuse;
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::coordination::item::WORD_MAX;
 

@@ -14,10 +14,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Encoding, encoded};
-use sdk::handler::exec::Cut;
 use serde::Serialize;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Encoding, encoded};
+use tenure_sdk::handler::exec::Cut;
 use tokio::sync::Semaphore;
 
 use super::counts::LineCounts;

@@ -5,11 +5,11 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::parse;
-use api::tasks::task;
-use api::types::{Job, ReasonCode, Task, TaskState};
-use sdk::handler::exec::WaitGuard;
+use tenure_api::client::Cluster;
+use tenure_api::parse;
+use tenure_api::tasks::task;
+use tenure_api::types::{Job, ReasonCode, Task, TaskState};
+use tenure_sdk::handler::exec::WaitGuard;
 
 use super::work::OpenTasks;
 use crate::shell::output::Output;

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic, ErrorReason};
+use tenure_api::diagnostic::{Code, Diagnostic, ErrorReason};
 
 use crate::shell::output::Output;
 

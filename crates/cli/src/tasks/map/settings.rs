@@ -6,10 +6,10 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use api::types::{Delivery, NewTask, millis};
-use sdk::error::Error;
-use sdk::handler::exec;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Delivery, NewTask, millis};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::exec;
 
 use crate::shell::output::Output;
 

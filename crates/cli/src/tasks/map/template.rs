@@ -14,9 +14,9 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::text::counted;
-use sdk::handler::word::Word;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::text::counted;
+use tenure_sdk::handler::word::Word;
 
 /// A command with places for the cells of a row. A plain line is a row with one cell.
 #[derive(Clone, Debug, Default)]

@@ -14,12 +14,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::migration::is_result_refused;
-use api::tasks::task;
-use api::types::{self, CancelTask, TaskState};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::migration::is_result_refused;
+use tenure_api::tasks::task;
+use tenure_api::types::{self, CancelTask, TaskState};
 
 use super::acknowledgements::Acknowledgements;
 use super::ended::EndedLine;

@@ -19,11 +19,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::types::{NewTask, NewTasks};
 use parking_lot::{Mutex, MutexGuard};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::types::{NewTask, NewTasks};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

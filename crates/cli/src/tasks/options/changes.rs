@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{ChangedOptions, millis};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{ChangedOptions, millis};
 
 use super::retries::{RetryFlags, with_help_for_changes};
 use super::{AskedResources, check_needs, header};

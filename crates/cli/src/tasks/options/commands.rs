@@ -11,12 +11,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::NewTask;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
-use protocol::sorting::CollectTree as _;
-use sdk::handler::exec::ExecPayload;
-use sdk::handler::word::Word;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::NewTask;
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_sdk::handler::word::Word;
 
 use crate::tasks::options::{exported, headings};
 use crate::tasks::sending::FileOptions;
@@ -80,7 +80,7 @@ impl CommandOptions {
 
 /// Returns a task with these settings that runs a command.
 pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) -> NewTask {
-    let NewTask { kind, payload, .. } = NewTask::new(sdk::handler::exec::KIND, command);
+    let NewTask { kind, payload, .. } = NewTask::new(tenure_sdk::handler::exec::KIND, command);
     NewTask { kind, payload, ..settings.clone() }
 }
 

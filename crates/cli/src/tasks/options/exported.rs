@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use sdk::handler::allocation::THREADS;
-use sdk::handler::word::Word;
+use tenure_sdk::handler::allocation::THREADS;
+use tenure_sdk::handler::word::Word;
 
 /// Returns the variables that are valid on another machine, for a task that requests these resources.
 pub(super) fn portable(

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::parse;
-use api::types::{Jitter, millis};
+use tenure_api::parse;
+use tenure_api::types::{Jitter, millis};
 
 use super::headings;
 

@@ -7,11 +7,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Task, TaskState};
-use sdk::handler::exec::{self, Cut, Report};
-use sdk::handler::outputs::{OutputFiles, OutputStream};
-use sdk::migration::cuts;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Task, TaskState};
+use tenure_sdk::handler::exec::{self, Cut, Report};
+use tenure_sdk::handler::outputs::{OutputFiles, OutputStream};
+use tenure_sdk::migration::cuts;
 
 use super::OutputError;
 
@@ -35,7 +35,7 @@ impl CommandOutput {
         // `tenure worker exec` reports a failure in the same form, for any task type.
         let may_be_report = task.kind == exec::KIND || task.state == TaskState::Failed;
         let parsed = may_be_report.then(|| Self::parse(&task.id, &result)).flatten();
-        let date = task.submitted_at.as_deref().and_then(|date| api::parse::date(date).ok());
+        let date = task.submitted_at.as_deref().and_then(|date| tenure_api::parse::date(date).ok());
         let submitted = date.map(|date| SystemTime::UNIX_EPOCH + Duration::from_millis(date.0));
         Self { submitted, ..parsed.unwrap_or_else(|| Self::plain(result)) }
     }

@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use sdk::handler::tarball::{SentTree, StagedFile, Staging, short_hash};
+use tenure_sdk::handler::tarball::{SentTree, StagedFile, Staging, short_hash};
 
 use super::listed_names::ListedNames;
 use crate::shell::output::Output;
@@ -36,7 +36,7 @@ pub(super) struct Destination {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileOrigin {
     Line(u64),
-    Task(protocol::TaskId),
+    Task(tenure_protocol::TaskId),
 }
 
 /// The names that a command has returned, and that other commands have already returned with different content.
@@ -143,7 +143,7 @@ mod tests {
     use std::fs;
     use std::time::Duration;
 
-    use sdk::handler::tarball::PackList;
+    use tenure_sdk::handler::tarball::PackList;
 
     use super::*;
     use crate::shell::output::{Color, Format};

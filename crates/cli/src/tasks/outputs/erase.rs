@@ -11,16 +11,16 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::erasure::{ERASE, EraseTasks, ErasedTasks, UnreachedNode};
-use api::tasks::history::HistoryGap;
-use api::tasks::jobs::{self, JobIdQuery, JobTasksQuery};
-use api::text::{counted, quoted};
-use api::types::{JobState, millis};
-use protocol::TaskId;
-use protocol::access::HIDDEN;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::erasure::{ERASE, EraseTasks, ErasedTasks, UnreachedNode};
+use tenure_api::tasks::history::HistoryGap;
+use tenure_api::tasks::jobs::{self, JobIdQuery, JobTasksQuery};
+use tenure_api::text::{counted, quoted};
+use tenure_api::types::{JobState, millis};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::HIDDEN;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use api::text::counted;
+use tenure_api::text::counted;
 
 use crate::tasks::sending::shown;
 

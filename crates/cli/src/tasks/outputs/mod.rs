@@ -31,16 +31,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use api::client::{Cluster, Request};
-use api::cluster::status::MEMBERS;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::outputs::{OutputQuery, PIECE_MAX, RETURNED, STDERR, STDOUT};
 use bytes::Bytes;
 pub(crate) use command_output::CommandOutput;
 pub(crate) use copied::CopiedPrefix;
 use parking_lot::Mutex;
 pub(crate) use results_directory::ResultsDirectory;
-use sdk::handler::outputs::{OutputFile, OutputStream};
+use tenure_api::client::{Cluster, Request};
+use tenure_api::cluster::status::MEMBERS;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::outputs::{OutputQuery, PIECE_MAX, RETURNED, STDERR, STDOUT};
+use tenure_sdk::handler::outputs::{OutputFile, OutputStream};
 
 use self::absences::{ABSENCE_MAX, Absences};
 use self::destination::Destination;

@@ -26,11 +26,11 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use platform::files::{PRIVATE, USUAL, copy_access};
-use sdk::handler::outputs::OutputStream;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_platform::files::{PRIVATE, USUAL, copy_access};
+use tenure_sdk::handler::outputs::OutputStream;
 use tokio::task::coop::consume_budget;
 
 use super::{CommandOutput, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
@@ -318,7 +318,7 @@ const READ_BYTES: usize = 64 << 10;
 mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
-    use api::client::Cluster;
+    use tenure_api::client::Cluster;
 
     use super::*;
     use crate::shell::output::{Color, Format, Output};

@@ -11,9 +11,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use api::types::{Encoding, encoded};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
+use tenure_api::types::{Encoding, encoded};
 
 use super::results_directory::ResultFileName;
 

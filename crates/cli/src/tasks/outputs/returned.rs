@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use parking_lot::Mutex;
-use sdk::handler::outputs::OutputStream;
-use sdk::handler::tarball::Staging;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_sdk::handler::outputs::OutputStream;
+use tenure_sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
 use super::destination::{Clash, FileOrigin};

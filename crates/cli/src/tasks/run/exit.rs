@@ -6,10 +6,10 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::migration::failure_of_command;
-use api::types::{FailureCause, Task, TaskState};
-use sdk::handler::exec::Report;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::migration::failure_of_command;
+use tenure_api::types::{FailureCause, Task, TaskState};
+use tenure_sdk::handler::exec::Report;
 
 use super::printer::PrintedTask;
 use crate::shell::exit::Exit;

@@ -6,9 +6,9 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use api::diagnostic::Diagnostic;
-use sdk::handler::exec::{ExecPayload, TargetFiles};
-use sdk::handler::word::Word;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_sdk::handler::exec::{ExecPayload, TargetFiles};
+use tenure_sdk::handler::word::Word;
 
 use crate::tasks::options::{CommandOptions, headings};
 

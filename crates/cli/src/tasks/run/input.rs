@@ -4,10 +4,10 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::base64;
-use sdk::handler::exec::ExecPayload;
 use serde_json::json;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::base64;
+use tenure_sdk::handler::exec::ExecPayload;
 
 use crate::shell::output::Output;
 use crate::shell::value::ByteSource;

@@ -21,13 +21,13 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task::CANCEL;
-use api::types::{CancelTask, NewTask};
-use protocol::TaskId;
-use sdk::handler::exec::{self, ExecPayload};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task::CANCEL;
+use tenure_api::types::{CancelTask, NewTask};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec::{self, ExecPayload};
 
 use self::files::RuleFiles;
 use self::printer::{Printing, TaskPrinter};

@@ -20,14 +20,14 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task::EXPLAIN;
-use api::types::{ReasonCode, Task, TaskState};
 use futures_util::FutureExt as _;
-use protocol::TaskId;
-use sdk::handler::exec::Cut;
-use sdk::handler::outputs::OutputStream;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task::EXPLAIN;
+use tenure_api::types::{ReasonCode, Task, TaskState};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec::Cut;
+use tenure_sdk::handler::outputs::OutputStream;
 use tokio::sync::oneshot;
 
 use crate::shell::exit::Exit;

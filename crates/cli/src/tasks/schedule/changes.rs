@@ -11,10 +11,10 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use api::types::{Delivery, Missed, NewSchedule, Overlap, Schedule, TaskOptions};
-use protocol::state::{TaskDefinition, TaskSpec};
-use sdk::tasks::hooks::described;
 use serde::Serialize;
+use tenure_api::types::{Delivery, Missed, NewSchedule, Overlap, Schedule, TaskOptions};
+use tenure_sdk::tasks::hooks::described;
+use tenure_state::{TaskDefinition, TaskSpec};
 
 use super::jobs::Planned;
 use super::view::dates;

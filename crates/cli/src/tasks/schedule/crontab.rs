@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use api::parse;
+use tenure_api::parse;
 
 /// One job of a crontab.
 #[derive(Clone, Debug, PartialEq)]
@@ -129,7 +129,7 @@ fn job(
     let (user, (command, input)) = (user.transpose()?, split(rest));
     let job = CronJob { line, cron, user, command, input, variables: variables.clone() };
     match job.zone() {
-        Some(zone) if api::zones::find(&zone).is_none() => {
+        Some(zone) if tenure_api::zones::find(&zone).is_none() => {
             Err(format!("`CRON_TZ={}` is not a time zone", zone.escape_debug()))
         }
         _ => Ok(job),

@@ -14,13 +14,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::schedules;
-use api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule};
-use protocol::sorting::CollectTree as _;
-use sdk::handler::word::Word;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::schedules;
+use tenure_api::types::{Delivery, Missed, NewSchedule, NewTask, Overlap, PageQuery, Schedule};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_sdk::handler::word::Word;
 
 use super::changes::{self, FlagChange};
 use super::jobs::{self, Planned};

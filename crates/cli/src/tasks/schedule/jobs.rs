@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use api::types::{Schedule, base64};
 use nix::unistd::User;
-use protocol::sorting::CollectTree as _;
-use protocol::text::hex;
-use sdk::handler::exec::ExecPayload;
-use sdk::handler::word::Word;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use tenure_api::types::{Schedule, base64};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::text::hex;
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_sdk::handler::word::Word;
 
 use super::crontab::CronJob;
 use super::sources::FoundCrontab;

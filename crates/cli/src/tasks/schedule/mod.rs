@@ -14,11 +14,11 @@ mod view;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::schedules;
-use api::types::{Missed, NewSchedule, NewTask, Overlap, Schedule, ScheduleQuery, millis};
-use protocol::state::{JobSettings, When};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::schedules;
+use tenure_api::types::{Missed, NewSchedule, NewTask, Overlap, Schedule, ScheduleQuery, millis};
+use tenure_state::{JobSettings, When};
 
 use self::view::{list, show, show_details};
 use crate::shell::exit::Exit;
@@ -263,9 +263,9 @@ fn warn_of_losses(old: &Schedule, new: &Schedule, output: &Output) {
 fn given_or_local_zone(given: Option<&str>) -> Result<String, Diagnostic> {
     let refusal = |why: String| Diagnostic::new(Code::Invalid, why).hint("name a zone, for example --tz Asia/Tokyo");
     match given {
-        Some(name) if api::zones::find(name).is_some() => Ok(name.to_owned()),
+        Some(name) if tenure_api::zones::find(name).is_some() => Ok(name.to_owned()),
         Some(name) => Err(refusal(format!("`{}` is not a time zone", name.escape_debug()))),
-        None => api::zones::of_this_machine()
+        None => tenure_api::zones::of_this_machine()
             .ok_or_else(|| refusal("cannot find the IANA name of this machine's time zone".to_owned())),
     }
 }

@@ -10,18 +10,20 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::schedules;
-use api::text::listed;
-use api::types::{ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis};
 use clap::builder::PossibleValuesParser;
-use protocol::state::bounds::STANDARD_KEEP;
-use sdk::handler::exec;
-use sdk::handler::word::Word;
 use serde_json::json;
 use serde_json::value::to_raw_value;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::schedules;
+use tenure_api::text::listed;
+use tenure_api::types::{
+    ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis,
+};
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::word::Word;
+use tenure_state::bounds::STANDARD_KEEP;
 
 use super::view::show;
 use super::{RETURNED_KEEP, ScheduleFlags, changes, given_or_local_zone};

@@ -8,9 +8,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use nix::unistd::User;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
 
 use super::crontab::{self, CronJob, Crontab, CrontabFormat};
 use crate::shell::output::Output;
@@ -48,7 +48,7 @@ pub(super) fn name_of(path: &Path) -> String {
     match std::path::absolute(path) {
         Ok(path) if !is_stream => {
             let path: PathBuf = path.components().collect();
-            format!("{}:{}", platform::host_name().unwrap_or_default(), path.display())
+            format!("{}:{}", tenure_platform::host_name().unwrap_or_default(), path.display())
         }
         _ => String::new(),
     }

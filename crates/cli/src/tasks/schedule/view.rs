@@ -1,12 +1,12 @@
 //! Displays schedules: in a list, in one line, and with all details.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::schedules;
-use api::text::{listed, truncated};
-use api::types::{Document, PageQuery, Schedule, Task};
 use jiff::Timestamp;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::schedules;
+use tenure_api::text::{listed, truncated};
+use tenure_api::types::{Document, PageQuery, Schedule, Task};
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
@@ -53,7 +53,7 @@ pub(super) async fn show_details(cluster: &Cluster, schedule: &Document<Schedule
 pub(super) fn note_removal(removed: &Schedule, output: &Output) {
     output.note(format!("{} is removed", removed.name));
     if let Some(tasks) = removed.waiting_tasks.as_ref().filter(|tasks| !tasks.is_empty()) {
-        let count = api::text::counted(tasks.len() as u64, "waiting task");
+        let count = tenure_api::text::counted(tasks.len() as u64, "waiting task");
         // The node lists the newest task first. Cancelling in this order matters, because the end of a task would start
         // the task that is queued behind it.
         output.note(format!("{count} will still run; to prevent that: tenure task cancel {}", tasks.join(" ")));

@@ -15,14 +15,14 @@ mod uploader;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::escaping;
-use protocol::state::Upload;
-use sdk::handler::exec::{ExecPayload, SentName};
-use sdk::handler::tarball;
-use sdk::handler::word::Word;
 use serde_json::{Value, json};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::escaping;
+use tenure_sdk::handler::exec::{ExecPayload, SentName};
+use tenure_sdk::handler::tarball;
+use tenure_sdk::handler::word::Word;
+use tenure_state::Upload;
 
 pub(crate) use self::packed::Packed;
 pub(crate) use self::sent_path::{SentPath, UnreadPath};

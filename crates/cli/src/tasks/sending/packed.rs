@@ -12,8 +12,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, SeekFrom, Write};
 use std::sync::Arc;
 
-use api::diagnostic::Diagnostic;
-use protocol::state::UploadHash;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_state::UploadHash;
 
 use super::sent_path::{SentPath, UnreadPath};
 

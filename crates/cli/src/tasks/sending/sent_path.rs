@@ -13,13 +13,13 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::state::{Upload, UploadHash};
-use protocol::text::hex;
-use sdk::handler::exec::SentName;
-use sdk::handler::tarball::{self, HashingWriter, ListedEntry, PackList};
-use sdk::handler::word::Word;
 use serde::{Deserialize, Serialize};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::text::hex;
+use tenure_sdk::handler::exec::SentName;
+use tenure_sdk::handler::tarball::{self, HashingWriter, ListedEntry, PackList};
+use tenure_sdk::handler::word::Word;
+use tenure_state::{Upload, UploadHash};
 
 use super::{shown, usage};
 

@@ -22,14 +22,14 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::uploads::{ANNOUNCE, SEND, UploadQuery};
-use api::types::{NewUpload, NewUploads, UploadProgress};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use protocol::state::{Upload, UploadHash};
 use sha2::{Digest as _, Sha256};
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::uploads::{ANNOUNCE, SEND, UploadQuery};
+use tenure_api::types::{NewUpload, NewUploads, UploadProgress};
+use tenure_state::{Upload, UploadHash};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ pub mod signals;
 pub(super) mod standing;
 pub(super) mod timeline;
 
-use protocol::state::bounds::MAX_STEP_NAME;
+use tenure_state::bounds::MAX_STEP_NAME;
 
 use crate::shell::question;
 

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::dead_tasks;
-use api::types::{ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
-use sdk::tasks::replays::listed_steps;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::dead_tasks;
+use tenure_api::types::{ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
+use tenure_sdk::tasks::replays::listed_steps;
 
 use super::timeline;
 use crate::shell::output::Output;
@@ -83,8 +83,8 @@ fn is_failure(step: &Step) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use api::diagnostic::Code;
     use serde_json::json;
+    use tenure_api::diagnostic::Code;
 
     use super::*;
     use crate::shell::output::{Color, Format};

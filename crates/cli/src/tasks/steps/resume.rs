@@ -6,11 +6,11 @@
 
 use std::ffi::OsString;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::signals;
-use api::types::ResumeTask;
-use protocol::wire::MAX_VALUE;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::signals;
+use tenure_api::types::ResumeTask;
+use tenure_protocol::wire::MAX_VALUE;
 
 use super::may_proceed;
 use super::signals::{confirm, read_value};

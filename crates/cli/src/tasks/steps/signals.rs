@@ -6,17 +6,17 @@
 
 use std::ffi::{OsStr, OsString};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::{signals, steps};
-use api::types::{
-    ChangedStep, Document, Encoded, NewSignal, QueueSignal, SignalWithStart, SkipStep, Step, StepKind, StepState,
-};
-use protocol::state::bounds::MAX_STEP_VALUE;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::{signals, steps};
+use tenure_api::types::{
+    ChangedStep, Document, Encoded, NewSignal, QueueSignal, SignalWithStart, SkipStep, Step, StepKind, StepState,
+};
+use tenure_state::bounds::MAX_STEP_VALUE;
 
 use super::timeline::read_without_values;
 use crate::shell::frame::CommandFrame;

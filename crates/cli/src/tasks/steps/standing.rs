@@ -4,8 +4,8 @@
 //! step. It is *paused* if the worker's code cannot continue its steps. It is *closing* while its children stop and its
 //! undo tasks run. Both functions return `None` for a task in none of these conditions.
 
-use api::text::{listed, quoted};
-use api::types::{Step, StepKind, StepPause, Task};
+use tenure_api::text::{listed, quoted};
+use tenure_api::types::{Step, StepKind, StepPause, Task};
 
 use super::timeline;
 

@@ -2,15 +2,15 @@
 //!
 //! A signal can be sent before the task waits for it. It is then stored as a step that is not *reached* yet.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::steps;
-use api::text::{counted, listed, truncated};
-use api::types::{Document, Step, StepChildren, StepKind, StepState, StepsQuery, Task};
 use jiff::Timestamp;
-use protocol::sorting::OrderBy as _;
-use protocol::state::bounds::MAX_TASK_STEPS;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::steps;
+use tenure_api::text::{counted, listed, truncated};
+use tenure_api::types::{Document, Step, StepChildren, StepKind, StepState, StepsQuery, Task};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_state::bounds::MAX_TASK_STEPS;
 
 use super::signals::NamedTask;
 use crate::shell::frame::CommandFrame;

@@ -1,12 +1,12 @@
 //! The conditions of a list of tasks: as flags, as a query, and as text for a suggested command, such as the one for
 //! the next page.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::text::quoted;
-use api::types::{TaskState, TasksQuery};
-use protocol::TaskId;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::text::quoted;
+use tenure_api::types::{TaskState, TasksQuery};
+use tenure_protocol::TaskId;
 
 use super::origin::OriginArgs;
 use super::since::SinceArg;

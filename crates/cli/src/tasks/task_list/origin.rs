@@ -1,9 +1,9 @@
 //! The origin of a task: its job, its schedule or its parent.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::{jobs, schedules};
-use api::types::TasksQuery;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::{jobs, schedules};
+use tenure_api::types::TasksQuery;
 
 use crate::tasks::options::headings;
 use crate::tasks::task_name::TaskName;

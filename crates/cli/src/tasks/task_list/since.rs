@@ -3,8 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use api::parse;
-use protocol::UnixTime;
+use tenure_api::parse;
+use tenure_protocol::UnixTime;
 
 /// The value of `--since`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 //! A *member* of a job is one of its tasks. Members are numbered from 1. A member's number can be lower than the number
 //! of its input line, because empty lines and headers have no task.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::jobs::{self, JobTasksQuery};
-use api::tasks::schedules;
-use api::text::counted;
-use api::types::Task;
-use protocol::TaskId;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::jobs::{self, JobTasksQuery};
+use tenure_api::tasks::schedules;
+use tenure_api::text::counted;
+use tenure_api::types::Task;
+use tenure_protocol::TaskId;
 
 use crate::shell::output::Output;
 use crate::tasks::task_name::lines::{COUNTING, JobLines, number_of, one_from};

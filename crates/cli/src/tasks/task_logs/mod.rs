@@ -13,11 +13,11 @@ mod log_subject;
 mod reader;
 mod tail;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task;
-use api::types::encoded;
 use serde_json::json;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task;
+use tenure_api::types::encoded;
 
 pub(crate) use self::log_subject::LogSubject;
 pub(super) use self::reader::{LogCursor, LogPart, LogReader};

@@ -7,13 +7,13 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, LONG_POLL, Reply};
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::task;
-use api::types::{LogsQuery, Task, TaskQuery};
 use bytes::Bytes;
-use protocol::TaskId;
-use sdk::handler::outputs::OutputStream;
+use tenure_api::client::{Cluster, LONG_POLL, Reply};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::task;
+use tenure_api::types::{LogsQuery, Task, TaskQuery};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::outputs::OutputStream;
 
 use crate::shell::output::{Color, Format, Output};
 use crate::shell::retry::reconnecting;

@@ -1,6 +1,6 @@
 //! The search for the last lines of a log. It goes backwards block by block, so the length of the log costs nothing.
 
-use api::diagnostic::Diagnostic;
+use tenure_api::diagnostic::Diagnostic;
 
 use super::LogReader;
 

@@ -3,10 +3,10 @@
 //! Users name a line, but the cluster looks tasks up by their *number* in the job. A header or an empty line has no
 //! task, so the two may differ: after a header, line 2 is task number 1.
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::tasks::jobs::{self, JobTasksQuery};
-use api::types::Task;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::jobs::{self, JobTasksQuery};
+use tenure_api::types::Task;
 
 /// The lines of one job.
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! The errors of a verb for several tasks that concern only one of them.
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::shell::output::Output;
 

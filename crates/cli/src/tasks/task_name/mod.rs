@@ -7,14 +7,14 @@ mod tests;
 
 use std::str::FromStr;
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::history::{self, GapCause, HistoryGap, TaskHistoryQuery, WorkQuery};
-use api::tasks::{jobs, schedules};
-use api::text::quoted;
-use api::types::TaskState;
-use protocol::TaskId;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::history::{self, GapCause, HistoryGap, TaskHistoryQuery, WorkQuery};
+use tenure_api::tasks::{jobs, schedules};
+use tenure_api::text::quoted;
+use tenure_api::types::TaskState;
+use tenure_protocol::TaskId;
 
 use crate::tasks::past_tasks::gap_in_words;
 

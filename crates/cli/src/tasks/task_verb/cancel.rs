@@ -4,13 +4,13 @@
 //! batches. It *spares* hooks and undo tasks, which clean up after other tasks: those are cancelled only if the user
 //! names them.
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task;
-use api::types::{CancelTask, Task, TasksQuery};
 use futures_util::future::join_all;
 use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task;
+use tenure_api::types::{CancelTask, Task, TasksQuery};
 
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};

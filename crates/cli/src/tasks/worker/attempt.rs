@@ -18,17 +18,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use api::tasks::workers;
-use api::types::{
-    AttemptWait, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, PolledTask, ReleaseAttempt, decoded, encoded,
-};
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture as _;
-use protocol::TaskId;
-use sdk::handler::exec::{Program, ProgramReports};
-use sdk::handler::waits;
 use tempfile::NamedTempFile;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::workers;
+use tenure_api::types::{
+    AttemptWait, CompleteAttempt, FailAttempt, NewCheckpoint, NewOutput, PolledTask, ReleaseAttempt, decoded, encoded,
+};
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec::{Program, ProgramReports};
+use tenure_sdk::handler::waits;
 use tokio_util::sync::CancellationToken;
 
 use super::link::WorkerLink;

@@ -31,13 +31,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::workers;
-use api::types::{NewWorker, PolledTask, PolledTasks};
 use futures_util::FutureExt as _;
 use futures_util::future::{Fuse, FusedFuture as _};
-use sdk::handler::exec::Program;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::workers;
+use tenure_api::types::{NewWorker, PolledTask, PolledTasks};
+use tenure_sdk::handler::exec::Program;
 use tokio::task::JoinSet;
 
 use super::link::WorkerLink;
@@ -82,7 +82,7 @@ pub(super) async fn run(args: ExecArgs, frame: &CommandFrame) -> Result<Exit, Di
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
     let (authority, cluster) = (frame.authority_file()?, frame.cluster()?);
     let program = Arc::new(program.trusting(authority).among(cluster.nodes()));
-    let (host, pid) = (platform::host_name(), std::process::id());
+    let (host, pid) = (tenure_platform::host_name(), std::process::id());
     let new = NewWorker {
         kinds: vec![kind],
         slots: Some(slots),

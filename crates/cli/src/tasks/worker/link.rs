@@ -23,21 +23,21 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::client::{Cluster, Request};
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Endpoint, Input, Name};
-use api::tasks::{task, workers};
-use api::types::{
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use serde::de::DeserializeOwned;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Endpoint, Input, Name};
+use tenure_api::tasks::{task, workers};
+use tenure_api::types::{
     CompleteAttempt, Document, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt,
     RegisteredWorker, ReleaseAttempt, ResumedWorker, Step, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use protocol::TaskId;
-use protocol::backoff::Backoff;
-use protocol::profile::shortened;
-use protocol::sorting::OrderBy as _;
-use serde::de::DeserializeOwned;
+use tenure_protocol::TaskId;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::profile::shortened;
+use tenure_protocol::sorting::OrderBy as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -463,7 +463,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]
 mod tests {
-    use api::types::PolledTask;
+    use tenure_api::types::PolledTask;
 
     use super::*;
     use crate::shell::output::{Color, Format};

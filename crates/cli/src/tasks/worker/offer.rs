@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use sdk::handler::gpus;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_sdk::handler::gpus;
 
 use crate::tasks::options::headings;
 

@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::shell::context::set;
 use crate::shell::exit::Exit;

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::types::{AttemptProgress, HeldAttempt, PolledTask, TaskProgress, millis};
 use parking_lot::Mutex;
+use tenure_api::types::{AttemptProgress, HeldAttempt, PolledTask, TaskProgress, millis};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
-use platform::switches::Switch;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_platform::switches::Switch;
 
 use super::{Runner, is_leader};
 use crate::ProxyState;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use platform::switches::Switches;
-use protocol::{Fence, Profile, Revision};
 use tempfile::TempDir;
+use tenure_platform::switches::Switches;
+use tenure_protocol::{Fence, Profile, Revision};
 
 use super::*;
 use crate::ProxyState;

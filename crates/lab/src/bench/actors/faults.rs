@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::{Output, ms};
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::{Output, ms};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
 use tokio::task::JoinSet;
 
 use super::{ACTORS, CALLERS, POLL_INTERVAL, TIMEOUT, call, hosted_by};

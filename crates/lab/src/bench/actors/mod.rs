@@ -15,12 +15,12 @@ mod faults;
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::Output;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use sdk::actors::DurableActor as _;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::Output;
+use tenure_sdk::actors::DurableActor as _;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
 
 use super::figure::Figure;
 use super::load::Load;

@@ -6,15 +6,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::effects::{Effects, LocalInput, OutgoingMessage};
-use protocol::master::{Input, Mastership, ToWorker};
-use protocol::message::Body;
-use protocol::state::bounds::Quota;
-use protocol::state::{Answer, Command, Operation, Outcome, State, WorkerOffer};
-use protocol::version::{Build, Version};
-use protocol::worker::ToMaster;
-use protocol::{ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId, replica};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::effects::{Effects, LocalInput, OutgoingMessage};
+use tenure_protocol::master::{Input, Mastership, ToWorker};
+use tenure_protocol::message::Body;
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::worker::ToMaster;
+use tenure_protocol::{
+    ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId, replica,
+};
+use tenure_state::bounds::Quota;
+use tenure_state::{Answer, Command, Operation, Outcome, State, WorkerOffer};
 
 /// A master and the state of its cluster. Their time stands still.
 pub(super) struct FrozenCluster {

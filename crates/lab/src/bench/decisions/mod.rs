@@ -8,8 +8,8 @@ mod workload;
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::Output;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::Output;
 
 use self::cluster::FrozenCluster;
 use self::workload::Workload;
@@ -115,7 +115,7 @@ const TASKS_PER_SUBMISSION: u32 = 500;
 
 #[cfg(test)]
 mod tests {
-    use cli::shell::output::{Color, Format};
+    use tenure_cli::shell::output::{Color, Format};
 
     use super::*;
 

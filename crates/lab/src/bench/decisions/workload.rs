@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use protocol::state::{Limit, LimitOperation, Operation, Resources, TaskDefinition, TaskSpec, WorkerOffer};
+use tenure_state::{Limit, LimitOperation, Operation, Resources, TaskDefinition, TaskSpec, WorkerOffer};
 
 /// A workload, which determines the remaining properties of the tasks, and the workers.
 #[derive(Clone, Copy, PartialEq, Eq)]

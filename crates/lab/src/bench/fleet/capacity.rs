@@ -3,7 +3,7 @@
 //! The fleet benchmark starts many nodes on one machine. This estimate lets it refuse a size that would exhaust the
 //! machine's memory, CPUs or open files.
 
-use api::diagnostic::{Code, Diagnostic};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// The resources of a machine.
 pub(super) struct MachineCapacity {
@@ -17,9 +17,9 @@ pub(super) struct MachineCapacity {
 impl MachineCapacity {
     pub(super) fn of_this_machine() -> Self {
         Self {
-            memory_bytes: platform::system().memory_limit(),
+            memory_bytes: tenure_platform::system().memory_limit(),
             processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
-            open_files: sdk::os::open_files::limit(),
+            open_files: tenure_sdk::os::open_files::limit(),
         }
     }
 

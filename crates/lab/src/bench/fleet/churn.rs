@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::cluster::status;
-use api::diagnostic::Diagnostic;
-use cli::shell::output::Output;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::output::Output;
 
 use super::cluster::{ConditionWait, Fleet};
 use crate::bench::figure::Figure;
@@ -56,7 +56,7 @@ async fn join_and_leave(fleet: &mut Fleet, count: usize) -> Result<(), Diagnosti
 /// Gives gossip one window to spread its updates, and returns the traffic of the next window.
 async fn bytes_per_s_at_rest(length: Duration) -> f64 {
     let window = length.saturating_mul(WINDOW_LENGTHS);
-    let bytes = || platform::system().loopback_bytes().map_or(f64::NAN, |count| count as f64);
+    let bytes = || tenure_platform::system().loopback_bytes().map_or(f64::NAN, |count| count as f64);
     tokio::time::sleep(window).await;
     let (begin, before) = (Instant::now(), bytes());
     tokio::time::sleep(window).await;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
-use protocol::state::WorkerView;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_state::WorkerView;
 
 use crate::bench::rig::{NODES, Rig};
 

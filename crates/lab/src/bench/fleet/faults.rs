@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::{Output, ms};
-use protocol::state::{TaskSpec, TaskState};
-use protocol::{NodeId, Profile, TaskId};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::{Output, ms};
+use tenure_protocol::{NodeId, Profile, TaskId};
+use tenure_state::{TaskSpec, TaskState};
 
 use super::cluster::{ConditionWait, Fleet, SLOTS};
 use super::phase_baseline::PhaseBaseline;

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::status::{self, Presence};
-use api::diagnostic::Diagnostic;
-use cli::shell::output::{Output, ms};
+use tenure_api::client::Cluster;
+use tenure_api::cluster::status::{self, Presence};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::output::{Output, ms};
 
 use super::cluster::{ConditionWait, Fleet};
 use crate::bench::figure::Figure;
@@ -66,5 +66,5 @@ async fn count_present(node: &Cluster) -> Result<usize, Diagnostic> {
 }
 
 fn opened_connections() -> f64 {
-    platform::system().opened_connections().map_or(f64::NAN, |count| count as f64)
+    tenure_platform::system().opened_connections().map_or(f64::NAN, |count| count as f64)
 }

@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
 use clap::builder::RangedU64ValueParser;
-use cli::shell::output::{Output, ms};
-use protocol::sorting::CollectTree as _;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::output::{Output, ms};
+use tenure_protocol::sorting::CollectTree as _;
 
 use self::capacity::MachineCapacity;
 use self::cluster::Fleet;
@@ -71,7 +71,7 @@ enum FleetPart {
 impl FleetArgs {
     fn wants(&self, part: FleetPart) -> bool {
         let needs_linux = matches!(part, FleetPart::Placement | FleetPart::Churn);
-        (self.parts.is_empty() || self.parts.contains(&part)) && !(needs_linux && platform::is_portable())
+        (self.parts.is_empty() || self.parts.contains(&part)) && !(needs_linux && tenure_platform::is_portable())
     }
 
     fn smallest(&self) -> usize {
@@ -98,7 +98,7 @@ impl FleetArgs {
 /// Measures the chosen parts.
 pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     args.check()?;
-    if platform::is_portable() {
+    if tenure_platform::is_portable() {
         output.note("connections are counted only on Linux, and the parts `placement` and `churn` run only there");
     }
     let (_folder, secret) = secure::new_secret()?;

@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::state::WorkerView;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_state::WorkerView;
 
 use super::cluster::Fleet;
 use crate::bench::figure::Figure;

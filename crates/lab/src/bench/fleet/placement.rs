@@ -6,11 +6,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::workers::{self, NewWorker};
-use cli::shell::output::Output;
 use futures_util::future::try_join_all;
-use sdk::client::Client;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::workers::{self, NewWorker};
+use tenure_cli::shell::output::Output;
+use tenure_sdk::client::Client;
 
 use super::cluster::Fleet;
 use crate::bench::figure::{Figure, median};

@@ -8,16 +8,16 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::exit::Exit;
-use cli::shell::frame::CommandFrame;
-use cli::shell::output::{Output, ms};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use protocol::SessionId;
-use protocol::profile::Profile;
-use sdk::coordination::LockGuard;
-use sdk::remote::ClientSettings;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::exit::Exit;
+use tenure_cli::shell::frame::CommandFrame;
+use tenure_cli::shell::output::{Output, ms};
+use tenure_protocol::SessionId;
+use tenure_protocol::profile::Profile;
+use tenure_sdk::coordination::LockGuard;
+use tenure_sdk::remote::ClientSettings;
 
 use super::super::figure::{Figure, median_and_max};
 use super::super::rig::{self, CLUSTER, Rig};

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::Output;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use harness::Processes;
-use sdk::client::Client;
-use sdk::coordination::session::Session;
-use sdk::keys::kv::Watch;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::Output;
+use tenure_harness::Processes;
+use tenure_sdk::client::Client;
+use tenure_sdk::coordination::session::Session;
+use tenure_sdk::keys::kv::Watch;
 
 use super::super::figure::Figure;
 use super::super::rig::Rig;

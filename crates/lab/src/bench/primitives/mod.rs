@@ -19,13 +19,13 @@ mod many;
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use cli::shell::output::Output;
 pub(crate) use holder::hold;
 pub use holder::{HoldArgs, VERB};
-use sdk::client::Client;
-use sdk::error::Error;
-use sdk::keys::kv::{Watch, WatchEvent, put, rev_of};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::shell::output::Output;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_sdk::keys::kv::{Watch, WatchEvent, put, rev_of};
 use tokio::sync::mpsc;
 
 use super::figure::{Figure, Latencies};

@@ -7,12 +7,12 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
-use cli::keys::zookeeper::client::{ZooKeeper, create};
-use cli::shell::output::ms;
 use futures_util::future::try_join_all;
-use zookeeper::wire::{ConnectRequest, Create, Request};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_cli::keys::zookeeper::client::{ZooKeeper, create};
+use tenure_cli::shell::output::ms;
+use tenure_zookeeper::wire::{ConnectRequest, Create, Request};
 
 use super::servers::{Roles, Servers};
 use crate::bench::figure::median;

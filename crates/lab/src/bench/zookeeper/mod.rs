@@ -25,8 +25,8 @@ mod servers;
 
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use cli::shell::output::Output;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_cli::shell::output::Output;
 
 use self::loads::LoadOperation;
 use self::servers::Servers;

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use api::diagnostic::{Code, Diagnostic};
-use harness::{ReservedPort, reserve_ports};
 use tempfile::TempDir;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::{ReservedPort, reserve_ports};
 
 /// Three servers on loopback. Dropping them kills their processes.
 pub(super) struct ReferenceEnsemble {

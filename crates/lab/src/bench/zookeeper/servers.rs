@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use harness::{Processes, Settings};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::{Processes, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

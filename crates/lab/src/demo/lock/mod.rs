@@ -20,13 +20,13 @@ mod story_cluster;
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::text::counted;
-use api::types::millis;
-use cli::shell::output::{Output, Paint};
-use harness::Processes;
 use serde_json::{Value, json};
 use story_cluster::StoryCluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::text::counted;
+use tenure_api::types::millis;
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_harness::Processes;
 
 /// One way to guard the effect of a task.
 struct Way {

@@ -16,17 +16,17 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::client::Cluster;
-use api::cluster::{roster, status};
-use api::coordination::rights;
-use api::diagnostic::Diagnostic;
-use api::tasks::task;
-use api::text::counted;
-use api::types::{Member, NewTask, Role, TaskEventKind, TaskState, TransferTarget};
-use cli::shell::output::{Output, Paint};
-use harness::Processes;
-use sdk::handler::exec;
-use sdk::handler::exec::Exec;
+use tenure_api::client::Cluster;
+use tenure_api::cluster::{roster, status};
+use tenure_api::coordination::rights;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::tasks::task;
+use tenure_api::text::counted;
+use tenure_api::types::{Member, NewTask, Role, TaskEventKind, TaskState, TransferTarget};
+use tenure_cli::shell::output::{Output, Paint};
+use tenure_harness::Processes;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::exec::Exec;
 
 use super::journal::{BEGINS, ENDS, JournalLine, LOCKS, SCRIPT, UNDER_LOCK, UNLOCKS};
 use super::{Story, Way, failed};

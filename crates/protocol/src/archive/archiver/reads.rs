@@ -19,8 +19,8 @@ use crate::archive::{
 };
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Answer, Query};
 use crate::types::{Nanos, TaskId};
+use tenure_state::{Answer, Query};
 
 impl<S: ArchiveDisk> Archiver<S> {
     /// Answers a read, or lets it wait for a file until this time.

@@ -24,7 +24,7 @@
 use super::{Next, Procedure, StepContext};
 use crate::files::{DiskFile, FileId, FileKind, FileRecords, FileRef, OutputDir, Request, Response, TaskResults};
 use crate::mutants::{self, Bug};
-use crate::state::TaskStage;
+use tenure_state::TaskStage;
 
 /// The reason for checking files.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use crate::master::live_tasks::{LiveTasks, TaskClassRef};
 use crate::master::worker_state::{RelayNode, WorkerState};
 use crate::master::worker_table::WorkerTable;
 use crate::profile::Profile;
-use crate::state::{
+use crate::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
+use tenure_state::{
     Answer, Command, Failing, FailingScope, MasterCommand, NodeSession, Offer, Operation, PauseOperation, Pauses,
     Requirements, State, TaskSpec, WorkerOffer,
 };
-use crate::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
 
 const OWN: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

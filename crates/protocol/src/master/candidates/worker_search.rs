@@ -27,8 +27,8 @@ use super::Candidates;
 use crate::master::filter::{PlacementRequest, WorkerRank};
 use crate::master::live_tasks::TaskClassRef;
 use crate::master::offer_index::LoadRank;
-use crate::state::Requirements;
 use crate::types::{JobId, NodeId};
+use tenure_state::Requirements;
 
 /// The workers for the tasks of one task class, in the order in which the filter is asked about them.
 pub(in crate::master) struct WorkerSearch<'a> {

@@ -20,8 +20,8 @@ use super::{FAULT_TIMEOUT, key_of};
 use crate::master::candidates::Candidates;
 use crate::master::filter::PlacementRequest;
 use crate::master::machine::Master;
-use crate::state::{LiveTask, Outcome, ReleaseCause, Site, Suspension};
 use crate::types::{ClusterTime, Fence, NodeId, TaskId};
+use tenure_state::{LiveTask, Outcome, ReleaseCause, Site, Suspension};
 
 impl Master {
     /// Records the success or failure of an attempt that still has its grant.

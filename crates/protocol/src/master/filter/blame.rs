@@ -27,9 +27,9 @@ use crate::master::candidates::{Candidate, Candidates, ClusterView};
 use crate::master::faults::{FaultRecord, WorkFaults};
 use crate::master::live_tasks::TaskClassRef;
 use crate::mutants::{Bug, is_on};
-use crate::state::{GpuSet, Site};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
+use tenure_state::{GpuSet, Site};
 
 /// The failure records by which the places are ranked for one task class.
 #[derive(Clone, Copy)]

@@ -5,8 +5,8 @@
 
 use crate::master::candidates::ClusterView;
 use crate::master::offer_index::OfferGroup;
-use crate::state::Requirements;
 use crate::types::NodeId;
+use tenure_state::Requirements;
 
 impl ClusterView<'_> {
     /// Returns true if this worker has declined such a task, and a suitable worker exists that has not.

@@ -16,8 +16,8 @@
 use crate::master::ledger::{SlotsByDepth, WorkerLedger};
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Nesting, Requirements};
 use crate::waits::{Unfit, WaitEnd};
+use tenure_state::{Depth, Nesting, Requirements};
 
 /// The number of one worker's attempts at each depth, and the worker's limits for them.
 pub(in crate::master) struct DepthRoom {

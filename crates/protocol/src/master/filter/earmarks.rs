@@ -14,9 +14,9 @@
 use super::{GrantPurpose, PlacementRequest};
 use crate::master::candidates::ClusterView;
 use crate::master::resources::{Booking, Earmark, ResourceForecast, collected_from};
-use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
+use tenure_state::{Requirements, Resources, WorkerOffer};
 
 /// The earmarks of a worker and its *spare* resources, which other tasks may be able to use, during one placement.
 pub(in crate::master) struct Spare<'a> {

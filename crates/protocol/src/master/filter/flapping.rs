@@ -20,9 +20,9 @@ use crate::master::candidates::ClusterView;
 use crate::master::offer_index::OfferGroup;
 use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
-use crate::state::bounds::MAX_NODES;
-use crate::state::{NodeSession, Requirements};
 use crate::types::{ClusterTime, Incarnation, NodeId};
+use tenure_state::bounds::MAX_NODES;
+use tenure_state::{NodeSession, Requirements};
 
 /// The processes that have lost a session recently, and the workers that are paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -35,9 +35,9 @@ use super::candidates::Candidates;
 use super::ledger::LedgerEntry;
 use super::live_tasks::TaskClassRef;
 use super::offer_index::LoadRank;
-use crate::state::{GpuSet, Requirements};
 use crate::types::{NodeId, TaskId};
 use crate::waits::{Unfit, WaitEnd};
+use tenure_state::{GpuSet, Requirements};
 
 /// A request for a worker, on behalf of one task or of a *task class*, a set of tasks that a placement treats alike.
 #[derive(Clone, Copy)]

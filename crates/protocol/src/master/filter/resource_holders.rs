@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 
 use crate::master::ledger::WorkerLedger;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Requirements, WorkerOffer};
+use tenure_state::{Depth, Requirements, WorkerOffer};
 
 /// The resource holders of one worker. They are counted only while one of them waits.
 pub(in crate::master) struct ResourceHolders<'a> {

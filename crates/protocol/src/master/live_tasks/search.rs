@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use super::LiveTasks;
 use super::task_class::{TaskClass, TaskClassRef, TaskRank};
 use crate::master::order::ReadyTasks;
-use crate::state::{Requirements, WorkerOffer};
+use tenure_state::{Requirements, WorkerOffer};
 
 impl LiveTasks {
     /// Returns the ready tasks by task class. It omits tasks that must run in isolation because they may have killed
@@ -148,8 +148,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::{FailureHistory, LiveTask, TaskSpec};
     use crate::types::{ClusterTime, NodeId, TaskId};
+    use tenure_state::{FailureHistory, LiveTask, TaskSpec};
 
     /// Returns a task that has had one attempt, and whose retry is due at `ClusterTime(1)`.
     fn task_to_retry(id: u64, spec: TaskSpec) -> LiveTask {

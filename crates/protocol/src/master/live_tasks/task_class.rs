@@ -23,9 +23,9 @@ use std::time::Duration;
 use crate::master::faults::Faults;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
-use crate::state::bounds::MAX_DEATHS;
-use crate::state::{FailureHistory, LiveTask, Requirements, Site};
 use crate::types::{ClusterTime, TaskId};
+use tenure_state::bounds::MAX_DEATHS;
+use tenure_state::{FailureHistory, LiveTask, Requirements, Site};
 
 /// The class of a task: its requirements, and the sites that it avoids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -22,8 +22,8 @@ use crate::master::ledger::{LedgerEntry, WorkerLedger};
 use crate::master::offer_index::change_entry;
 use crate::master::turns::ShareLevel;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Requirements, Resources};
 use crate::types::ClusterTime;
+use tenure_state::{Requirements, Resources};
 
 /// The slots and resources that each submitter and tenant holds. They are summed over the *ledgers* of all workers,
 /// which have one entry for each attempt.

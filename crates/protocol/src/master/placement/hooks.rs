@@ -24,9 +24,9 @@ use crate::master::filter::PlacementRequest;
 use crate::master::live_tasks::TaskClassRef;
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::AGED_EVERY;
-use crate::state::{Depth, Requirements};
 use crate::types::{NodeId, TaskId};
+use tenure_state::bounds::AGED_EVERY;
+use tenure_state::{Depth, Requirements};
 
 /// The slot that a hook gets out of turn.
 #[derive(Clone, Copy, PartialEq, Eq)]

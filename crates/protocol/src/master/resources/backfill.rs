@@ -34,8 +34,8 @@
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Resources, WorkerOffer};
 use crate::types::{ClusterTime, TaskId};
+use tenure_state::{Depth, Resources, WorkerOffer};
 
 /// The earmark of one task at one worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -49,8 +49,8 @@ use crate::master::filter::ResourceHolders;
 use crate::master::machine::Master;
 use crate::master::offer_index::OfferGroup;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Requirements, Resources};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
+use tenure_state::{Requirements, Resources};
 
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -29,8 +29,8 @@ use crate::master::candidates::Candidates;
 use crate::master::filter::PlacementRequest;
 use crate::master::order::{FairShares, NextTask};
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Requirements, Resources};
 use crate::types::{JobId, NodeId, TaskId};
+use tenure_state::{Depth, Requirements, Resources};
 
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]

@@ -18,8 +18,8 @@ use std::collections::BTreeSet;
 use super::earmarks::WaitingTask;
 use crate::master::machine::Master;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Command, MasterCommand, Resources};
 use crate::types::TaskId;
+use tenure_state::{Command, MasterCommand, Resources};
 
 /// The tasks that the master passes over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::Resources;
 use crate::types::NodeId;
+use tenure_state::Resources;
 
 /// The workers, grouped by their spare GPUs and CPUs, and sorted by spare memory within each group. There are few
 /// groups, because these two numbers have few different values.

@@ -10,8 +10,8 @@ use crate::durable::Entry;
 use crate::replica::history::change_history::ChangeHistory;
 use crate::replica::history::event_history::Fact;
 use crate::replica::history::events::derive_events;
-use crate::state::{Answer, ClusterChange, Command, State};
 use crate::types::{ClusterTime, LogId};
+use tenure_state::{Answer, ClusterChange, Command, State};
 
 /// A computation that would delay the heartbeats of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -26,8 +26,8 @@ use super::Replica;
 use crate::consensus::{self, Message, ReadMode};
 use crate::durable::Entry;
 use crate::effects::{Effects, Role};
-use crate::state::{Command, State};
 use crate::types::{Index, Nanos};
+use tenure_state::{Command, State};
 
 use errand::ErrandWork;
 

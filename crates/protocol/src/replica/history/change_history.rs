@@ -17,9 +17,9 @@ use std::collections::VecDeque;
 
 use super::dropped_changes::DroppedChanges;
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::MAX_ANSWER;
-use crate::state::{Changes, KeyChange, KeyEvent, Watch};
 use crate::types::Revision;
+use tenure_state::bounds::MAX_ANSWER;
+use tenure_state::{Changes, KeyChange, KeyEvent, Watch};
 
 /// The recent changes of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -140,14 +140,14 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::KeyEnd;
+    use tenure_state::KeyEnd;
 
     fn change(revision: u64, key: &str) -> KeyChange {
         KeyChange { revision: Revision(revision), key: key.into(), what: KeyEvent::Deleted(KeyEnd::Deleted) }
     }
 
     fn large(revision: u64, len: usize) -> KeyChange {
-        let value = crate::state::Value {
+        let value = tenure_state::Value {
             value: vec![7; len].into(),
             created: Revision(1),
             modified: Revision(revision),

@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::state::bounds::MAX_KEY;
 use crate::types::Revision;
+use tenure_state::bounds::MAX_KEY;
 
 /// The last dropped change for each beginning of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

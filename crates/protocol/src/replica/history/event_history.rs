@@ -20,8 +20,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::events::{ClusterEvent, EventId, EventPage, EventsAfter};
-use crate::state::State;
 use crate::types::{ClusterTime, Index, Nanos, NodeId, TaskId};
+use tenure_state::State;
 
 /// The last events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -23,12 +23,12 @@ use crate::events::EventsAfter;
 use crate::replica::Replica;
 use crate::replica::batch::WaitingRequest;
 use crate::replica::blocking_queries::{BlockingQuery, Subject};
-use crate::state::{
+use crate::types::{Attempt, Fence, NodeId, Revision, TaskId};
+use crate::version::Version;
+use tenure_state::{
     Answer, ClientEnd, ClusterChange, Command, HistoryEvent, MasterCommand, Operation, PauseOperation, Query,
     ReleaseCause, RosterChange, ScheduleOperation, State, TaskStage, TaskState, TaskView,
 };
-use crate::types::{Attempt, Fence, NodeId, Revision, TaskId};
-use crate::version::Version;
 
 impl Replica {
     /// Responds with the events after a given id. If there are none and the client wants to wait, it gets the response

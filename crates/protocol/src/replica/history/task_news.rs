@@ -16,9 +16,9 @@ use crate::effects::Effects;
 use crate::erasure::TaskSet;
 use crate::replica::Replica;
 use crate::replica::batch::WaitingRequest;
-use crate::state::Answer;
 use crate::task_history::{EndedTask, GapCause, HistoryPage, HistorySearch, Mark};
 use crate::types::NodeId;
+use tenure_state::Answer;
 
 /// One item of work for the task history.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -13,8 +13,8 @@
 //!   copy after a write was acknowledged (K6 in `docs/internals/rules.md`).
 
 use crate::replica::Replica;
-use crate::state::{ClusterChange, Tree, TreeChange};
 use crate::types::{Nanos, Revision};
+use tenure_state::{ClusterChange, Tree, TreeChange};
 
 /// The updates of the tree since the caller last took them.
 #[derive(Clone, Debug, Default)]

@@ -21,9 +21,9 @@ use crate::mutants::{Bug, is_on};
 use crate::replica::Replica;
 use crate::replica::batch::WaitingRequest;
 use crate::replica::blocking_queries::{BlockingQuery, Subject};
-use crate::state::bounds::MAX_KEY;
-use crate::state::{Answer, Changes, ClusterChange, Query, Refused, Watch};
 use crate::types::Revision;
+use tenure_state::bounds::MAX_KEY;
+use tenure_state::{Answer, Changes, ClusterChange, Query, Refused, Watch};
 
 impl Replica {
     /// Answers a watch with the changes after its revision, or lets it wait if there are none. The watch is refused if

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::*;
 use crate::consensus::Append;
 use crate::durable::Payload;
-use crate::state::{Assigned, ClientEnd, KeyChange, NodeSession, RightId, RightKind, TaskSpec, Value, WorkerOffer};
 use crate::types::{Incarnation, Index, Nanos};
+use tenure_state::{Assigned, ClientEnd, KeyChange, NodeSession, RightId, RightKind, TaskSpec, Value, WorkerOffer};
 
 /// A monitor, and the number of entries that it has seen.
 struct Bench {

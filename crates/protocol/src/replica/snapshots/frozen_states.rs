@@ -29,8 +29,8 @@ use crate::durable::SnapMeta;
 use crate::effects::Effects;
 use crate::replica::Replica;
 use crate::replica::batch::WaitingRequest;
-use crate::state::{Answer, FrozenId, FrozenState, State};
 use crate::types::Nanos;
+use tenure_state::{Answer, FrozenId, FrozenState, State};
 
 /// The frozen states of a replica, and the requests for further ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -193,8 +193,8 @@ pub const FROZEN_STATE_TIMEOUT: Duration = Duration::from_secs(60);
 mod tests {
     use super::*;
     use crate::image::CHUNK_BYTES;
-    use crate::state::{Command, ImageRestorer, Operation, Put};
     use crate::types::{ClusterTime, NodeId, Seq};
+    use tenure_state::{Command, ImageRestorer, Operation, Put};
 
     const ID: FrozenId = FrozenId { node: NodeId(1), number: 7 };
 

@@ -28,10 +28,10 @@ use crate::replica::batch::Placed;
 use crate::replica::blocking_queries::BlockingQuery;
 use crate::replica::history::change_history::ChangeHistory;
 use crate::replica::upgrade;
-use crate::state::{ImageError, ImageRestorer, State};
 use crate::task_history::GapCause;
 use crate::types::{Index, Nanos, NodeId};
 use crate::{consensus, image};
+use tenure_state::{ImageError, ImageRestorer, State};
 
 impl Replica {
     /// Handles a message from another node: a request for a chunk of this node's image, or a chunk for this node.

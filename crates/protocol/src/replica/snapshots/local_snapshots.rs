@@ -31,8 +31,8 @@ use litemap::LiteMap;
 use crate::durable::SnapMeta;
 use crate::effects::Effects;
 use crate::image::{ImageWork, Message, WANTED_MAX};
-use crate::state::{ImageRestorer, State};
 use crate::types::{Index, LogId, Nanos, NodeId};
+use tenure_state::{ImageRestorer, State};
 
 use crate::replica::{Compaction, Fetching};
 
@@ -311,7 +311,7 @@ impl IncomingImage {
     }
 
     /// Gives the chunks in their order to the decoder and to the store.
-    fn pass_on_chunks(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
+    fn pass_on_chunks(&mut self, effects: &mut Effects) -> Result<(), tenure_state::ImageError> {
         while let Some(chunk) = self.out_of_order.remove(&self.given_to_store) {
             self.restore.take(&chunk)?;
             effects.images.push(ImageWork::Stage {

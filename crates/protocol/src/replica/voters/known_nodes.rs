@@ -46,10 +46,10 @@ use crate::consensus::{Consensus, FollowerStatus};
 use crate::profile::Profile;
 use crate::replica::Config;
 use crate::replica::snapshots::snapshot_sender::SnapshotSender;
-use crate::state::mutants::{Bug, is_on};
-use crate::state::{PeerView, Roster, State};
 use crate::types::{Incarnation, Nanos, NodeId};
 use crate::version::Version;
+use tenure_state::mutants::{Bug, is_on};
+use tenure_state::{PeerView, Roster, State};
 
 /// The known nodes, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -34,8 +34,8 @@ mod choice;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::sorting::OrderBy as _;
-use crate::state::Roster;
 use crate::types::NodeId;
+use tenure_state::Roster;
 
 /// The facts that the leader knows between two changes.
 #[derive(Clone, Copy, Debug)]

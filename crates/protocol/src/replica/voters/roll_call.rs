@@ -15,8 +15,8 @@ use crate::client::Denied;
 use crate::effects::{Effects, Role};
 use crate::replica::Replica;
 use crate::replica::batch::WaitingRequest;
-use crate::state::{Answer, RosterView};
 use crate::types::Nanos;
+use tenure_state::{Answer, RosterView};
 
 /// A query about the roster that waits for the voters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -54,8 +54,8 @@ use super::message::{Batch, Callers, DeliveryFailure, Endpoint, Request, Respons
 use crate::hosting::{GrantEvent, Grants};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
-use crate::state::{Holding, shard_of};
 use crate::types::{Fence, Nanos, NodeId};
+use tenure_state::{Holding, shard_of};
 
 /// The host. Its driver passes all waiting inputs to [`ShardHost::step`], and then takes all orders. When the session
 /// ends, the driver kills the actors, passes [`ShardHostInput::Abort`] and drops the host.

@@ -21,8 +21,8 @@ use bytes::Bytes;
 use super::ShardHostOrder;
 use crate::mutants::{Bug, is_on};
 use crate::sharding::message::{DeliveryFailure, Endpoint, Response};
-use crate::state::ActorFailure;
 use crate::types::Nanos;
+use tenure_state::ActorFailure;
 
 /// The state of the exchanges with all senders.
 #[derive(Debug, Default)]

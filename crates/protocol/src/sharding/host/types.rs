@@ -21,8 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::sharding::message::{DeliveryFailure, Endpoint, Message, Request, Response};
-use crate::state::{ActorFailure, Holding};
 use crate::types::{Fence, NodeId};
+use tenure_state::{ActorFailure, Holding};
 
 /// The settings of a kind of sharded actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::cluster::{SETTINGS, TIMEOUT, address};
 use super::scripts::{SENDER, Script, response};
 use crate::sharding::*;
-use crate::state::{ActorFailure, ShardAction};
 use crate::version::Version;
+use tenure_state::{ActorFailure, ShardAction};
 
 impl Script {
     fn upgraded() -> Self {

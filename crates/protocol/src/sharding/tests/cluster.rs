@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::sharding::{Endpoint, HostSettings, ShardPlacement};
-use crate::state::{
+use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId};
+use tenure_state::{
     Answer, ClientEnd, Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, ShardSet,
     State,
 };
-use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId};
 
 /// The state of a cluster with one set of shards.
 #[derive(Default)]

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::cluster::{Cluster, SETTINGS, TIMEOUT, address, placement};
 use crate::sharding::*;
-use crate::state::{ShardAction, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
+use tenure_state::{ShardAction, shard_of};
 
 pub(super) struct Script {
     pub(super) now: Nanos,

@@ -20,8 +20,8 @@ use super::laws::{Law, Ledger, MessageId, check};
 use crate::dice::Dice;
 use crate::mutants::{Bug, is_on};
 use crate::sharding::*;
-use crate::state::{ActorFailure, ShardAction, ShardSet, shard_of};
 use crate::types::{Fence, Nanos, NodeId, SessionId};
+use tenure_state::{ActorFailure, ShardAction, ShardSet, shard_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Faults {

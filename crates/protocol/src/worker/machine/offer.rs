@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::check_offer;
-use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, PackedOptions, WorkerOffer};
 use crate::types::Nanos;
 use crate::worker::{Allocation, PREFETCH_MAX};
+use tenure_state::bounds::check_offer;
+use tenure_state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, PackedOptions, WorkerOffer};
 
 impl Worker {
     /// Returns what this worker can run.
@@ -211,8 +211,8 @@ impl Worker {
     /// the attempt as a prefetched one, for a slot that was lent until a moment ago, or for the extra slot that failure
     /// hooks have (M13).
     pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
-        let may_be_prefetched =
-            delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);
+        let may_be_prefetched = delivery == Delivery::AtLeastOnce
+            || tenure_state::mutants::is_on(tenure_state::mutants::Bug::PrefetchesAtMostOnce);
         let prefetched = if may_be_prefetched && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
         // An external worker (`is_outside`) has no slot for hooks.
         let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);

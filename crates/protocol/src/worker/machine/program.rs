@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::{LAST_WORDS, Worker, WorkerSession};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
-use crate::state::Refused;
 use crate::types::{Epoch, Fence, Nanos, NodeId};
 use crate::worker::allocations::Allocation;
 use crate::worker::message::Config;
 use crate::worker::outside::Moved;
+use tenure_state::Refused;
 
 impl Worker {
     /// Creates the state machine of an external worker. It starts with this worker's knowledge of the master and of the

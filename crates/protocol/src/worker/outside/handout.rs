@@ -22,9 +22,9 @@
 //!   program.
 //! * An attempt ends once.
 
-use crate::state::AttemptLoss;
 use crate::types::Fence;
 use crate::worker::message::Input;
+use tenure_state::AttemptLoss;
 
 /// The state machine of an attempt for an external program.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,12 +1,12 @@
 //! The commands of scripts that begin with `call`. They are about the keys, modules and safeguards of tasks, whose kind
 //! is `pay` by default.
 
-use protocol::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
-use protocol::state::{
+use tenure_protocol::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
+use tenure_protocol::types::{Attempt, NodeId, TaskId};
+use tenure_state::{
     Answer, Command, Limit, LimitOperation, MasterCommand, Operation, Outcome, PolicyChoices, Query, Refused,
     Safeguards, TaskDefinition, TaskLimits, TaskSpec, TaskState, TaskView, WorkerView,
 };
-use protocol::types::{Attempt, NodeId, TaskId};
 
 use super::BareState;
 use super::retries::time;
@@ -42,7 +42,7 @@ impl BareState {
             }
             "show" => {
                 let TaskDefinition { spec, plan, .. } = definition(&self.state, task()).expect("a task");
-                assert_eq!(protocol::state::bounds::check_spec(&spec), Ok(()), "its replay would be refused");
+                assert_eq!(tenure_state::bounds::check_spec(&spec), Ok(()), "its replay would be refused");
                 let stage = self.state.task_stage(task()).expect("a task");
                 self.lines.push(format!("{}: {stage:?}, {:?}, limits {:?}", task(), spec.delivery, plan.limits.names));
             }

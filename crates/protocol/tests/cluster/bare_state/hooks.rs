@@ -1,9 +1,9 @@
 //! The commands of scripts that begin with `hook`. They are about the hooks of tasks, whose attempts `schedule` ends.
 
-use protocol::TaskId;
-use protocol::access::{Access, AccessRequest, ClientRole, judge};
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{
+use tenure_protocol::TaskId;
+use tenure_protocol::access::{Access, AccessRequest, ClientRole, judge};
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::{
     Delivery, FailedHooks, FailureNotice, HeldQuery, Operation, Query, Replay, ReplayChoice, TaskDefinition,
     TaskDetails, TaskPart, TaskSpec,
 };

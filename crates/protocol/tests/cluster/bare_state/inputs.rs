@@ -1,9 +1,9 @@
 //! The command that shows what remains of the input of a done task.
 
-use protocol::state::{
+use tenure_protocol::{Attempt, Epoch};
+use tenure_state::{
     Answer, Command, MasterCommand, Operation, Outcome, Query, TaskDetails, TaskPart, TaskSpec, TaskState,
 };
-use protocol::{Attempt, Epoch};
 
 use super::{BareState, restored};
 use crate::script::Words;

@@ -1,10 +1,10 @@
 //! The commands about the quotas of prefixes.
 
-use protocol::state::{
+use tenure_protocol::{Attempt, Epoch};
+use tenure_state::{
     Answer, Claim, Command, Delete, Expect, MasterCommand, Mode, Operation, Outcome, Put, RightId, RightKind,
     RightOperation, TaskSpec, TaskState,
 };
-use protocol::{Attempt, Epoch};
 
 use super::{BareState, TTL};
 use crate::checks::quotas::QuotaUse;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::{
+use tenure_protocol::types::{Attempt, Fence, NodeId, TaskId};
+use tenure_state::{
     Answer, AttemptReport, ClusterChange, Command, Jitter, MasterCommand, Operation, Outcome, PolicyChoices, Query,
     TaskDefinition, TaskSpec, TaskState, TaskView, WorkerView,
 };
-use protocol::types::{Attempt, Fence, NodeId, TaskId};
 
 use super::{BareState, restored};
 use crate::jobs::laws::definition;

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::access::{Access, AccessRequest, ClientRole, judge};
-use protocol::state::bounds::{QUOTAS, Quota};
-use protocol::state::{
+use tenure_protocol::access::{Access, AccessRequest, ClientRole, judge};
+use tenure_protocol::types::{Attempt, Incarnation, NodeId, Seq, TaskId, UnixTime};
+use tenure_protocol::version::{Build, Version};
+use tenure_state::bounds::{QUOTAS, Quota};
+use tenure_state::{
     Answer, ClusterChange, Command, Delivery, DueDates, MasterCommand, Missed, Operation, Outcome, Overlap,
     PauseOperation, Refused, ReleaseCause, RunSummary, ScheduleDefinition, ScheduleOperation, TaskDefinition, TaskSpec,
     TaskState, Timing, When, WorkerOffer,
 };
-use protocol::types::{Attempt, Incarnation, NodeId, Seq, TaskId, UnixTime};
-use protocol::version::{Build, Version};
 
 use super::retries::time;
 use super::{BareState, TTL};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use protocol::state::{
+use tenure_protocol::types::UnixTime;
+use tenure_state::{
     Announcement, JobAction, JobRef, JobTask, Operation, Query, ScheduleDefinition, ScheduleOperation, TaskDefinition,
     TaskSpec, Timing, Upload, UploadHash, UploadKey,
 };
-use protocol::types::UnixTime;
 
 use super::BareState;
 use crate::jobs::words::in_words;

@@ -10,11 +10,11 @@
 
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::state::bounds::{Quota, fitting};
-use protocol::state::dice::Dice;
-use protocol::state::{Operation, Purge, Query, TaskFilter, TaskRange, TaskSpec, TaskView};
-use protocol::{ClusterTime, TaskId};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::{ClusterTime, TaskId};
+use tenure_state::bounds::{Quota, fitting};
+use tenure_state::dice::Dice;
+use tenure_state::{Operation, Purge, Query, TaskFilter, TaskRange, TaskSpec, TaskView};
 
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::{ClaimId, Fence, Revision, SessionId};
+use tenure_state::dice::Dice;
+use tenure_state::{
     Add, Answer, Claim, ClaimState, CounterOperation, Mode, Operation, Query, Refused, RightId, RightKind,
     RightOperation,
 };
-use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Oracle;

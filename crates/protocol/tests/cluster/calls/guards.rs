@@ -20,12 +20,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallError, CallWork, Consistency, GuardPolicy, Validity};
-use protocol::state::{
+use tenure_protocol::client::{CallError, CallWork, Consistency, GuardPolicy, Validity};
+use tenure_protocol::{ClaimId, Fence, Nanos, SessionId};
+use tenure_state::{
     Answer, Claim, ClaimState, Condition, KeyOperation, Mode, Operation, Put, Query, RightId, RightKind,
     RightOperation, Transaction,
 };
-use protocol::{ClaimId, Fence, Nanos, SessionId};
 
 use crate::calls::claims::Asked;
 use crate::calls::work::{History, Kind, value};

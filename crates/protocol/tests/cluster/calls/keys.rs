@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::replica::Compaction;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::replica::Compaction;
+use tenure_protocol::{Profile, Revision, SessionId, wire};
+use tenure_state::dice::Dice;
+use tenure_state::{
     Answer, Changes, Condition, Delete, Expect, KeyOperation, KeyPage, List, Operation, Put, Query, Refused,
     Transacted, Transaction, Watch,
 };
-use protocol::{Profile, Revision, SessionId, wire};
 
 use crate::calls::work::{History, Kind, value};
 use crate::checks::book::Version;

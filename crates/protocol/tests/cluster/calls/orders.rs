@@ -11,13 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::{Attempt, ClusterTime, Epoch, NodeId, SessionId, TaskId};
+use tenure_state::dice::Dice;
+use tenure_state::{
     Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, MasterCommand, Operation,
     PauseOperation, Rate, TaskLimits, TaskPlan, TaskSpec, TaskState,
 };
-use protocol::{Attempt, ClusterTime, Epoch, NodeId, SessionId, TaskId};
 
 use crate::calls::work::value;
 use crate::checks::check::Verdict;

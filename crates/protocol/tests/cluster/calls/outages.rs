@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::dice::Dice;
-use protocol::state::{Command, Operation, TaskDefinition, TaskSpec};
-use protocol::{Fence, TaskId};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::{Fence, TaskId};
+use tenure_state::dice::Dice;
+use tenure_state::{Command, Operation, TaskDefinition, TaskSpec};
 
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;

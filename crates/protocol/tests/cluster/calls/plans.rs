@@ -10,14 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterTime, TaskId, UnixTime};
+use tenure_state::dice::Dice;
+use tenure_state::{
     Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, ScheduleDefinition, ScheduleOperation, State,
     TaskDefinition, TaskLimits, TaskPlan, TaskSpec, Timing, When,
 };
-use protocol::version::Version;
-use protocol::{ClusterTime, TaskId, UnixTime};
 
 use crate::calls::orders::LIMITS;
 use crate::calls::work::{History, Kind, value};
@@ -141,7 +141,7 @@ impl History {
             (spec.priority, spec.backoff) = (dice.between(0, 4) as i32 - 2, Duration::from_millis(10));
             if dice.happens(500) {
                 spec.needs
-                    .insert(protocol::state::migration::TENANT_LABEL.into(), format!("tenant {}", dice.between(0, 2)));
+                    .insert(tenure_state::migration::TENANT_LABEL.into(), format!("tenant {}", dice.between(0, 2)));
             }
             specs.push(spec);
             let span = Duration::from_millis(dice.between(1, 4_000));

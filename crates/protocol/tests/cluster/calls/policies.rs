@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::types::{ClusterTime, Fence, SessionId, TaskId};
+use tenure_protocol::version::Version;
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::dice::Dice;
+use tenure_state::{
     Answer, AttemptReport, ClusterChange, Command, Jitter, LiveTask, MasterCommand, Operation, Outcome, PolicyChoices,
     Query, State, TaskDefinition, TaskSpec, When, WorkerView,
 };
-use protocol::types::{ClusterTime, Fence, SessionId, TaskId};
-use protocol::version::Version;
 
 use crate::calls::work::value;
 use crate::checks::check::Verdict;

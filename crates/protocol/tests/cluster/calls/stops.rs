@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::dice::Dice;
-use protocol::state::{Answer, AttemptReport, Command, Operation, TaskLimits, TaskPlan, TaskSpec, When};
-use protocol::{Fence, TaskId};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::{Fence, TaskId};
+use tenure_state::dice::Dice;
+use tenure_state::{Answer, AttemptReport, Command, Operation, TaskLimits, TaskPlan, TaskSpec, When};
 
 use crate::calls::work::{History, value};
 use crate::checks::check::Verdict;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::state::{Answer, Command, Operation, Query, TaskSpec};
-use protocol::{Fence, TaskId};
+use tenure_protocol::{Fence, TaskId};
+use tenure_state::{Answer, Command, Operation, Query, TaskSpec};
 
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Oracle;
@@ -66,7 +66,7 @@ impl Oracle {
     /// Returns the undo record that has become this task. It must be the last one of its attempt, and no other undo
     /// task of this attempt may be left.
     pub fn undone_by(&mut self, id: TaskId) -> Result<TaskSpec, String> {
-        let described = match self.state.query(&Query::Details(vec![id], protocol::state::TaskPart::Input)) {
+        let described = match self.state.query(&Query::Details(vec![id], tenure_state::TaskPart::Input)) {
             Answer::Details(found) => found.into_iter().flatten().next(),
             _ => None,
         };

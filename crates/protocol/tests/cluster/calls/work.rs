@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallError, CallWork, Consistency};
-use protocol::state::dice::Dice;
-use protocol::state::{
-    self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, RefusalCode,
+use tenure_protocol::client::{CallError, CallWork, Consistency};
+use tenure_protocol::{Incarnation, Revision, SessionId, TaskId};
+use tenure_state::dice::Dice;
+use tenure_state::{
+    About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, RefusalCode,
     Refused, RosterChange, TaskFilter, TaskRange, TaskSpec,
 };
-use protocol::{Incarnation, Revision, SessionId, TaskId};
 
 use crate::calls::backlog::judge_found;
 use crate::calls::claims::{Asked, Claims};
@@ -229,7 +229,7 @@ impl History {
             self.pending.insert(call, Pending { host: at, begin, kind: Kind::EndSession });
             return (call, CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Killed }), timeout);
         }
-        let run = state::Host { node: host.id, incarnation: Incarnation(host.run) };
+        let run = tenure_state::Host { node: host.id, incarnation: Incarnation(host.run) };
         let about = About {
             label: format!("call {call}"),
             host: host.is_node.then_some(run),

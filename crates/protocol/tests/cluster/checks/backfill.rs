@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{MasterView, Resources};
-use protocol::waits::TaskWait;
-use protocol::{ClusterTime, NodeId, TaskId};
+use tenure_protocol::waits::TaskWait;
+use tenure_protocol::{ClusterTime, NodeId, TaskId};
+use tenure_state::{MasterView, Resources};
 
 use crate::checks::check::Verdict;
 use crate::checks::shares::LAG;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::state::{
+use tenure_protocol::types::{ClusterTime, JobId};
+use tenure_protocol::waits::{TaskWait, Unfit};
+use tenure_protocol::{Epoch, NodeId, SessionId, TaskId};
+use tenure_state::{
     ClusterChange, Command, GpuSet, LiveTask, MasterCommand, MasterView, Outcome, ReleaseCause, Requirements, State,
 };
-use protocol::types::{ClusterTime, JobId};
-use protocol::waits::{TaskWait, Unfit};
-use protocol::{Epoch, NodeId, SessionId, TaskId};
 
 use crate::checks::check::Verdict;
 

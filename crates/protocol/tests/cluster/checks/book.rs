@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{
+use tenure_protocol::{ClusterTime, Fence, Revision, SessionId};
+use tenure_state::{
     Answer, ClusterChange, Command, Condition, Delete, Expect, KeyChange, KeyEnd, KeyEvent, KeyOperation, KeyResult,
     MasterCommand, Operation, Outcome, Put, RightId, TaskEffect, Transacted, Transaction, Value,
 };
-use protocol::{ClusterTime, Fence, Revision, SessionId};
 
 use crate::checks::check::Verdict;
 use crate::checks::oracle::token;

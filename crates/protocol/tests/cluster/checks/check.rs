@@ -8,14 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::consensus::{Consensus, Message};
-use protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist};
-use protocol::effects::Role;
-use protocol::message::Body;
-use protocol::replica::Replica;
-use protocol::state::Delivery;
-use protocol::worker::RunOrder;
-use protocol::{ClusterId, Epoch, Fence, Index, LogId, Nanos, NodeId, Profile};
+use tenure_protocol::consensus::{Consensus, Message};
+use tenure_protocol::durable::{ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist};
+use tenure_protocol::effects::Role;
+use tenure_protocol::message::Body;
+use tenure_protocol::replica::Replica;
+use tenure_protocol::worker::RunOrder;
+use tenure_protocol::{ClusterId, Epoch, Fence, Index, LogId, Nanos, NodeId, Profile};
+use tenure_state::Delivery;
 
 use crate::checks::oracle::{Oracle, room};
 

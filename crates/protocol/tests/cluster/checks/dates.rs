@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::state::{
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterTime, UnixTime};
+use tenure_state::{
     Answer, ClusterChange, Command, Missed, Operation, Query, ScheduleDetails, ScheduleOperation, ScheduleRange, Skips,
     State, Timing,
 };
-use protocol::version::Version;
-use protocol::{ClusterTime, UnixTime};
 
 use crate::checks::check::Verdict;
 use crate::checks::hooks::{new_hooks, schedule};

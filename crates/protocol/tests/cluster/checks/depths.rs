@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{ClusterChange, Depth, State};
-use protocol::{Epoch, SessionId};
+use tenure_protocol::{Epoch, SessionId};
+use tenure_state::{ClusterChange, Depth, State};
 
 use crate::checks::check::Verdict;
 

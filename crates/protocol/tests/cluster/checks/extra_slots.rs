@@ -1,7 +1,7 @@
 //! The law of the extra slot: the command of a hook does not wait beside a node that runs no hook (M13).
 
-use protocol::access::EXEC;
-use protocol::state::{Depth, MasterView, NodeSession, Requirements};
+use tenure_protocol::access::EXEC;
+use tenure_state::{Depth, MasterView, NodeSession, Requirements};
 
 /// Returns true if a worker must take this task even though its slots are taken.
 pub fn has_extra_slot(need: &Requirements, worker: &NodeSession, view: &MasterView) -> bool {

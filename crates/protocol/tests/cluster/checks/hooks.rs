@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use protocol::TaskId;
-use protocol::state::{
+use tenure_protocol::TaskId;
+use tenure_state::{
     ClusterChange, FailureNotice, Query, Room, ScheduleDetails, ScheduleRange, State, TaskDetails, TaskPart, TaskSpec,
     TaskStage,
 };

@@ -1,5 +1,5 @@
 //! A record of everything that clients can see of locks, for a check that does not use the log
-//! (`protocol::linearizability::Lock`).
+//! (`tenure_protocol::linearizability::Lock`).
 //!
 //! If a lock is granted to one session while another still relies on it, no order of the calls is valid. So the check
 //! covers mutual exclusion by the clocks of the holders.
@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
-use protocol::state::{Answer, Claim, ClaimState, Mode, Refused, RightId, RightKind};
-use protocol::{ClaimId, Fence, SessionId};
+use tenure_protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
+use tenure_protocol::{ClaimId, Fence, SessionId};
+use tenure_state::{Answer, Claim, ClaimState, Mode, Refused, RightId, RightKind};
 
 use crate::calls::claims::Asked;
 

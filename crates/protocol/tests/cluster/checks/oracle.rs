@@ -12,14 +12,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::durable::{ConfState, Entry, Genesis, Payload, Snapshot};
-use protocol::state::bounds::Quota;
-use protocol::state::{
+use tenure_protocol::durable::{ConfState, Entry, Genesis, Payload, Snapshot};
+use tenure_protocol::version::Version as ClusterVersion;
+use tenure_protocol::{Attempt, ClusterTime, Fence, Revision, SessionId, TaskId, wire};
+use tenure_state::bounds::Quota;
+use tenure_state::{
     Answer, ClientEnd, ClusterChange, Command, Condition, CounterOperation, Delivery, ImageRestorer, MasterCommand,
     Operation, Outcome, Query, Refused, ReleaseCause, Room, State, Summary, TaskEffect, TaskSpec, TaskState,
 };
-use protocol::version::Version as ClusterVersion;
-use protocol::{Attempt, ClusterTime, Fence, Revision, SessionId, TaskId, wire};
 
 use crate::calls::backlog::PARKED;
 use crate::calls::orders::Orders;

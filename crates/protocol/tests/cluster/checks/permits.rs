@@ -3,9 +3,9 @@
 //! The views must say so, and the other permits must really be free: a task that has a worker gets them. Each limit may
 //! keep one for a task that has missed a start.
 
-use protocol::TaskId;
-use protocol::state::{LimitView, MasterView, Query, Requirements};
-use protocol::waits::{HoldCode, PendingTask};
+use tenure_protocol::TaskId;
+use tenure_protocol::waits::{HoldCode, PendingTask};
+use tenure_state::{LimitView, MasterView, Query, Requirements};
 
 use crate::calls::orders::LIMITS;
 use crate::checks::check::Verdict;

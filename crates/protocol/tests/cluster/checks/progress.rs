@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::bounds::MAX_DEATHS;
-use protocol::state::{ActorId, Depth, MasterView, NodeSession, Requirements, SetPurpose};
-use protocol::waits::Unfit;
-use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
+use tenure_protocol::waits::Unfit;
+use tenure_protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
+use tenure_state::bounds::MAX_DEATHS;
+use tenure_state::{ActorId, Depth, MasterView, NodeSession, Requirements, SetPurpose};
 
 use crate::checks::extra_slots::has_extra_slot;
 use crate::checks::resources::has_spare;

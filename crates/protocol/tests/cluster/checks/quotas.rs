@@ -1,7 +1,7 @@
 //! The laws by which teams share the quota: reserves leave room (J10), no request exceeds a ceiling (D52), and an
 //! excess leaves the room of other prefixes (D55).
 
-use protocol::state::{Capacity, JobAction, Operation, PrefixQuota, Query, Resource, RightKind, RightOperation, State};
+use tenure_state::{Capacity, JobAction, Operation, PrefixQuota, Query, Resource, RightKind, RightOperation, State};
 
 use crate::checks::check::Verdict;
 

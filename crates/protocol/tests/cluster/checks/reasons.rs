@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::MasterView;
-use protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
-use protocol::{NodeId, TaskId};
+use tenure_protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
+use tenure_protocol::{NodeId, TaskId};
+use tenure_state::MasterView;
 
 use crate::checks::progress::{LiveWorker, ready_tasks};
 use crate::world::World;

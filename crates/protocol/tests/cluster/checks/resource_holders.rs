@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{ClusterChange, Depth, MasterView, NodeSession, Options, Requirements, Resources, State};
-use protocol::{Epoch, SessionId};
+use tenure_protocol::{Epoch, SessionId};
+use tenure_state::{ClusterChange, Depth, MasterView, NodeSession, Options, Requirements, Resources, State};
 
 use crate::checks::check::Verdict;
 

@@ -1,8 +1,8 @@
 //! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
 
-use protocol::state::{ClusterChange, Depth, MasterView, NodeSession, Query, Requirements, Resources, State};
-use protocol::worker::{Allocation, RunOrder};
-use protocol::{Epoch, Fence, SessionId};
+use tenure_protocol::worker::{Allocation, RunOrder};
+use tenure_protocol::{Epoch, Fence, SessionId};
+use tenure_state::{ClusterChange, Depth, MasterView, NodeSession, Query, Requirements, Resources, State};
 
 use crate::checks::check::Verdict;
 use crate::checks::progress::{LiveWorker, ready_tasks};

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::state::{
+use tenure_protocol::{ClaimId, Fence, Revision, SessionId};
+use tenure_state::{
     Answer, Claim, Claimed, ClientEnd, ClusterChange, Command, KeyChange, KeyEvent, Mode, Operation, Query,
     RightChange, RightId, RightKind, RightOperation, State,
 };
-use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use crate::calls::guards::fence_of;
 

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::client::{SessionLoss, Validity};
-use protocol::state::{About, Answer, ClientEnd, ClusterChange, Command, Operation};
-use protocol::{Nanos, SessionId};
+use tenure_protocol::client::{SessionLoss, Validity};
+use tenure_protocol::{Nanos, SessionId};
+use tenure_state::{About, Answer, ClientEnd, ClusterChange, Command, Operation};
 
 use crate::checks::check::Verdict;
 use crate::travel::place;

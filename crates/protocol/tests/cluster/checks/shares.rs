@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use protocol::Epoch;
-use protocol::state::{ClusterChange, Depth, LiveTask, MasterView, Requirements, Resources, State, TaskState};
+use tenure_protocol::Epoch;
+use tenure_state::{ClusterChange, Depth, LiveTask, MasterView, Requirements, Resources, State, TaskState};
 
 use crate::checks::check::Verdict;
 use crate::checks::progress::ready_tasks;

@@ -2,7 +2,7 @@
 //!
 //! It needs a cluster without faults, tasks that fit, and attempts that end within a few seconds.
 
-use protocol::TaskId;
+use tenure_protocol::TaskId;
 
 use crate::checks::check::Verdict;
 use crate::options::SECOND;

@@ -1,9 +1,9 @@
 //! Nodes that never vote, and zones: the settings of the hosts, and the laws about them (F35 to F37).
 
-use protocol::durable::ConfState;
-use protocol::founding::voters_wanted;
-use protocol::replica::Replica;
-use protocol::state::WorkerOffer;
+use tenure_protocol::durable::ConfState;
+use tenure_protocol::founding::voters_wanted;
+use tenure_protocol::replica::Replica;
+use tenure_state::WorkerOffer;
 
 use super::check::Verdict;
 use crate::host::Host;

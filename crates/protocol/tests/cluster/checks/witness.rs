@@ -1,7 +1,7 @@
 //! A record of everything that clients and workers can see: every call with its response, and every start of an
 //! attempt.
 //!
-//! The record does not use the log. At the end of a run, `protocol::linearizability` checks if one register per key and
+//! The record does not use the log. At the end of a run, `tenure_protocol::linearizability` checks if one register per key and
 //! one task per id could have given these responses. So it finds bugs that all replicas share, which a comparison of
 //! replicas cannot find.
 //!
@@ -11,14 +11,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::TaskId;
-use protocol::linearizability::{
+use tenure_protocol::TaskId;
+use tenure_protocol::linearizability::{
     CancelAnswer, ModelEnd, ObservedHistory, ObservedStage, RegisterAct, RegisterModel, TaskAct, TaskModel, Timed,
     WriteAnswer,
 };
-use protocol::state::{Answer, Delivery, Expect, Refused, TaskState, TaskView};
-use protocol::types::Fence;
-use protocol::worker::RunOrder;
+use tenure_protocol::types::Fence;
+use tenure_protocol::worker::RunOrder;
+use tenure_state::{Answer, Delivery, Expect, Refused, TaskState, TaskView};
 
 use crate::calls::work::Kind;
 use crate::checks::locks::Locks;

@@ -1,6 +1,6 @@
 //! The random faults of disks and of the store, and the actions of users and operators that concern files.
 
-use protocol::state::{Operation, PauseOperation};
+use tenure_state::{Operation, PauseOperation};
 
 use super::*;
 

@@ -2,8 +2,8 @@
 //!
 //! A fault may destroy any copy, also the last one. The laws are about the decisions of the nodes.
 
-use protocol::files::FileLocation;
-use protocol::state::{Answer, Query, TaskDetails, TaskPart};
+use tenure_protocol::files::FileLocation;
+use tenure_state::{Answer, Query, TaskDetails, TaskPart};
 
 use super::*;
 use crate::checks::check::Verdict;

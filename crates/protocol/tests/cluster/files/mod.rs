@@ -12,14 +12,14 @@ mod script;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::effects::{Event, Part, Role};
-use protocol::files::{
+use tenure_protocol::effects::{Event, Part, Role};
+use tenure_protocol::files::{
     CallId, Effect, Environment, FileCaller, FileId, FileKind, FileRef, FileReplica, Input, Intent, LARGE_FILE,
     MaintenancePass, OutputDir, PeerProcess, Request, RequestId, Response, StoreStatus,
 };
-use protocol::state::Outcome;
-use protocol::state::dice::Dice;
-use protocol::{Attempt, Fence, Incarnation, NodeId, TaskId};
+use tenure_protocol::{Attempt, Fence, Incarnation, NodeId, TaskId};
+use tenure_state::Outcome;
+use tenure_state::dice::Dice;
 
 use self::laws::WatchedPass;
 use crate::options::{MS, Options, SECOND};
@@ -184,7 +184,7 @@ impl Options {
         let drawn = (0..).map(|_| Self::draw(dice.any())).find(is_suitable).expect("the search has no end");
         Self {
             files: Some(files),
-            speaks: protocol::version::Version::NEWEST,
+            speaks: tenure_protocol::version::Version::NEWEST,
             upgrade: 0,
             plans: 0,
             programs: 0,

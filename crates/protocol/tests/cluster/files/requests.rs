@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::client::{CallError, CallWork, Consistency};
-use protocol::files::{BATCH, DiskFile, FileRecords, StoredObject, TaskResults, VoterDetails, VoterFacts};
-use protocol::state::{Answer, Operation, Query, RosterView, State, TaskDetails, TaskPart, TaskState, WorkerView};
+use tenure_protocol::client::{CallError, CallWork, Consistency};
+use tenure_protocol::files::{BATCH, DiskFile, FileRecords, StoredObject, TaskResults, VoterDetails, VoterFacts};
+use tenure_state::{Answer, Operation, Query, RosterView, State, TaskDetails, TaskPart, TaskState, WorkerView};
 
 use super::*;
 

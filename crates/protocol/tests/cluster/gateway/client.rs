@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use protocol::state::ClientEnd;
-use protocol::{Revision, SessionId};
-use zookeeper::ConnectionId;
-use zookeeper::wire::{AUTH_XID, ConnectRequest, FRAME_MAX, PING_XID, Password, Request, Watches, Welcome, take_frame};
+use tenure_protocol::{Revision, SessionId};
+use tenure_state::ClientEnd;
+use tenure_zookeeper::ConnectionId;
+use tenure_zookeeper::wire::{
+    AUTH_XID, ConnectRequest, FRAME_MAX, PING_XID, Password, Request, Watches, Welcome, take_frame,
+};
 
 use super::ToServer;
 use crate::checks::check::Verdict;

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{Delete, Expect, Operation, Put, Query};
-use zookeeper::acl::digest_of;
-use zookeeper::wire::{Acl, Create, Request, op};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_state::{Delete, Expect, Operation, Put, Query};
+use tenure_zookeeper::acl::digest_of;
+use tenure_zookeeper::wire::{Acl, Create, Request, op};
 
 use super::client::USER;
 use super::{PLAIN_CALL, PREFIX};

@@ -17,14 +17,14 @@ mod script;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use protocol::client::CallError;
-use protocol::effects::Part;
-use protocol::replica::TreeNews;
-use protocol::state::Answer;
-use protocol::state::dice::Dice;
-use protocol::version::Version;
-use protocol::{Nanos, UnixTime};
-use zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
+use tenure_protocol::client::CallError;
+use tenure_protocol::effects::Part;
+use tenure_protocol::replica::TreeNews;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Nanos, UnixTime};
+use tenure_state::Answer;
+use tenure_state::dice::Dice;
+use tenure_zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
 
 pub use self::client::{Clients, ToClient};
 pub use self::record::{PREFIX, TreeRecord};

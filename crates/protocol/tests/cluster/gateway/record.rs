@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::Revision;
-use protocol::state::{
+use tenure_protocol::Revision;
+use tenure_state::{
     Answer, Command, Connection, Operation, PathEvent, Permissions, TreeChange, TreeOperation, TreeResult, parent_of,
 };
-use zookeeper::ConnectionId;
-use zookeeper::wire::EventKind;
+use tenure_zookeeper::ConnectionId;
+use tenure_zookeeper::wire::EventKind;
 
 use super::peer_of;
 use crate::checks::check::Verdict;

@@ -7,10 +7,10 @@
 //!   before the read began.
 //! * No reply has the revision of a change whose event is missing, and every event has its change.
 
-use protocol::Revision;
-use protocol::state::{Caller, Life, Permissions, Stepped, TreeResult};
-use zookeeper::acl::digest_of;
-use zookeeper::wire::{Code, EVENT_XID, EventKind, Header, PING_XID, Reply, Request, Stat, WatchNotification};
+use tenure_protocol::Revision;
+use tenure_state::{Caller, Life, Permissions, Stepped, TreeResult};
+use tenure_zookeeper::acl::digest_of;
+use tenure_zookeeper::wire::{Code, EVENT_XID, EventKind, Header, PING_XID, Reply, Request, Stat, WatchNotification};
 
 use super::client::{Client, Link, Session, USER, Watch};
 use super::ideas::{BOX, LOCK};
@@ -211,7 +211,7 @@ pub(super) fn path_of(request: &Request) -> &str {
     }
 }
 
-fn stat_of(stat: &protocol::state::Stat) -> Stat {
+fn stat_of(stat: &tenure_state::Stat) -> Stat {
     let removed = stat.children_created as i32 - stat.children as i32;
     Stat {
         czxid: stat.created.0 as i64,

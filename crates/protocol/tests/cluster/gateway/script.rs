@@ -3,8 +3,8 @@
 //! `connect a x` connects the client `a` to the node `x`, with a timeout of four seconds. `zk a REQUEST` sends a
 //! request. Several requests with commas between them are a `multi`.
 
-use zookeeper::acl::digest_of;
-use zookeeper::wire::{Acl, Code, MultiResult, Reply, Request};
+use tenure_zookeeper::acl::digest_of;
+use tenure_zookeeper::wire::{Acl, Code, MultiResult, Reply, Request};
 
 use super::client::USER;
 use super::ideas::create;

@@ -18,12 +18,12 @@ pub mod swarm;
 
 use std::collections::BTreeMap;
 
-use protocol::durable::Durable;
-use protocol::effects::{Event, LocalInput};
-use protocol::message::Body;
-use protocol::state::dice::Dice;
-use protocol::version::Version;
-use protocol::{Incarnation, replica, route};
+use tenure_protocol::durable::Durable;
+use tenure_protocol::effects::{Event, LocalInput};
+use tenure_protocol::message::Body;
+use tenure_protocol::version::Version;
+use tenure_protocol::{Incarnation, replica, route};
+use tenure_state::dice::Dice;
 
 use crate::checks::check::Verdict;
 use crate::host::Part;

@@ -3,8 +3,8 @@
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster histories::swarm::replay -- --nocapture` prints the
 //! events of a seed.
 
-use protocol::effects::LocalInput;
-use protocol::{Profile, replica};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::{Profile, replica};
 
 use crate::checks::check::Verdict;
 use crate::host::Part;

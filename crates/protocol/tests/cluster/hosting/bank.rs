@@ -19,8 +19,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::{BatchRun, Handled};
-use protocol::state::{
+use tenure_protocol::hosting::{BatchRun, Handled};
+use tenure_state::{
     ActorFailure, ActorId, ActorRetry, AwaitedOutcome, MessageOrigin, SetPurpose, TaskSpec, TurnEffect,
 };
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use protocol::MessageId;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{
+use tenure_protocol::MessageId;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, Answer, NewMessage, Operation, Query, ReplyState,
     Sent, SetPurpose,
 };

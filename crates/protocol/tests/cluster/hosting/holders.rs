@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::state::{
+use tenure_protocol::{Fence, Revision, SessionId};
+use tenure_state::{
     ActorId, Query, SetPurpose, ShardAction, ShardGrant, ShardMember, ShardOperation, ShardQuery, ShardSet, State,
 };
-use protocol::{Fence, Revision, SessionId};
 
 use super::set_of;
 use crate::checks::check::Verdict;

@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use protocol::state::bounds::{MAX_MAILBOX, MAX_TAKEOVERS};
-use protocol::state::{
+use tenure_protocol::version::Version;
+use tenure_protocol::{ClusterTime, Fence, MessageId, Revision, SessionId, TaskId};
+use tenure_state::bounds::{MAX_MAILBOX, MAX_TAKEOVERS};
+use tenure_state::{
     ActorAction, ActorAnswer, ActorFailure, ActorId, ActorOperation, ActorQuery, ActorRetry, ActorView, Answer,
     AwaitedOutcome, ClusterChange, Command, DeadLetter, HostReport, HostWork, MessageOrigin, NewMessage, Operation,
     Query, Refused, ReplyState, Room, Sent, SetPurpose, ShardAction, ShardOperation, State, StateChange, TaskState,
     TurnEffect, TurnResult, Turns,
 };
-use protocol::version::Version;
-use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId, TaskId};
 
 use super::bank::account;
 use super::holders::Holders;

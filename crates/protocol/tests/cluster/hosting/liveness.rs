@@ -1,6 +1,6 @@
 //! The checks of shards and actors after the faults have ended (I11, I13).
 
-use protocol::state::SetPurpose;
+use tenure_state::SetPurpose;
 
 use super::bank::{ACCOUNTS, Account, OPENING_BALANCE, account, money_in};
 use super::holders::shard_set;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::bounds::MAX_TRIES;
-use protocol::state::{
+use tenure_protocol::{ClusterTime, Fence, MessageId, Revision, SessionId};
+use tenure_state::bounds::MAX_TRIES;
+use tenure_state::{
     ActorFailure, ActorRetry, ActorView, AwaitedOutcome, DeadLetter, MessageOrigin, NewMessage, StateChange,
     TurnResult, Turns,
 };
-use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId};
 
 use super::bank;
 use crate::checks::check::Verdict;

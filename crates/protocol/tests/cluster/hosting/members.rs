@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::hosting::{ActorHost, GrantEvent, Grants, HostInput, HostOrder};
-use protocol::state::{
-    self, About, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query, SetPurpose,
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::hosting::{ActorHost, GrantEvent, Grants, HostInput, HostOrder};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Fence, Incarnation, SessionId};
+use tenure_state::{
+    About, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query, SetPurpose,
     ShardAction, ShardAnswer, ShardOperation, ShardQuery,
 };
-use protocol::version::Version;
-use protocol::{Fence, Incarnation, SessionId};
 
 use super::bank::{NEW_CODE, OLD_CODE};
 use super::{Purpose, ToHosting, set_of};
@@ -107,7 +107,7 @@ impl World {
         let (id, host) = (MemberId(self.history.number()), &self.hosts[at]);
         let about = About {
             label: format!("{} {}", set_of(purpose).name, id.0),
-            host: host.is_node.then_some(state::Host { node: host.id, incarnation: Incarnation(host.run) }),
+            host: host.is_node.then_some(tenure_state::Host { node: host.id, incarnation: Incarnation(host.run) }),
             fast_release: host.is_node && purpose == SetPurpose::Actors,
         };
         let ttl = Duration::from_secs(if self.by_chance(300) { 2 } else { 6 });
@@ -179,7 +179,7 @@ impl World {
                 self.drive(id, [mail.map_or(HostInput::Left, HostInput::Mail)]);
             }
             // A repeated drain or release finds that the host has left.
-            (Stage::Host(_), Answer::Refused(state::Refused::NotFound)) => {}
+            (Stage::Host(_), Answer::Refused(tenure_state::Refused::NotFound)) => {}
             _ => self.end_member(id),
         }
     }

@@ -18,11 +18,11 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::MessageId;
-use protocol::client::{CallError, CallWork};
-use protocol::state::dice::Dice;
-use protocol::state::{ActorId, ActorOperation, Answer, Operation, Refused, SetId, SetPurpose};
-use protocol::version::Version;
+use tenure_protocol::MessageId;
+use tenure_protocol::client::{CallError, CallWork};
+use tenure_protocol::version::Version;
+use tenure_state::dice::Dice;
+use tenure_state::{ActorId, ActorOperation, Answer, Operation, Refused, SetId, SetPurpose};
 
 pub use self::ledger::Ledger;
 use self::members::{Member, MemberId};

@@ -8,14 +8,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::{ActorHost, BatchRun, HostInput, HostOrder};
-use protocol::state::bounds::{MAX_BATCH_MESSAGES, Quota};
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::hosting::{ActorHost, BatchRun, HostInput, HostOrder};
+use tenure_protocol::{Seq, SessionId, TaskId};
+use tenure_state::bounds::{MAX_BATCH_MESSAGES, Quota};
+use tenure_state::dice::Dice;
+use tenure_state::{
     ActorAction, ActorOperation, ActorQuery, Answer, ClientEnd, Command, Mail, NewMessage, Operation, Put, Query,
     Refused, Sent, SetPurpose, ShardAction, ShardOperation, State,
 };
-use protocol::{Seq, SessionId, TaskId};
 
 use super::bank::{self, ACCOUNTS, NEW_CODE, OLD_CODE, SPARE};
 use super::ledger::dead_letters;

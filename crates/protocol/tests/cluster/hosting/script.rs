@@ -15,7 +15,7 @@
 //! | `at x repeat` | sends the latest report of any host again |
 //! | `at x inspect KEY` | shows an account, as the log has it |
 
-use protocol::state::{ActorAction, Operation, SetPurpose, ShardAction};
+use tenure_state::{ActorAction, Operation, SetPurpose, ShardAction};
 
 use super::bank::{Account, NEW_CODE, OLD_CODE, account};
 use super::ledger::{dead_letters, view};

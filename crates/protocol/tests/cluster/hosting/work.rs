@@ -7,11 +7,11 @@
 //! * It gets no call that had timed out or was withdrawn by then (H21).
 //! * An account has one turn at a time among the hosts with live sessions (H11).
 
-use protocol::hosting::{BatchRun, HostInput};
-use protocol::state::{
+use tenure_protocol::hosting::{BatchRun, HostInput};
+use tenure_protocol::{Fence, SessionId};
+use tenure_state::{
     ActorAction, ActorOperation, HostReport, MessageBatch, MessageOrigin, Operation, SetPurpose, ShardAction,
 };
-use protocol::{Fence, SessionId};
 
 use super::members::{Member, MemberId};
 use super::{ToHosting, bank, set_of};

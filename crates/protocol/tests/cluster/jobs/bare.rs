@@ -1,12 +1,12 @@
 //! The commands about jobs in scripts with a bare state. The script plays the master and the worker.
 
 use bytes::Bytes;
-use protocol::client::CallWork;
-use protocol::state::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::{Attempt, Epoch, Fence, TaskId};
+use tenure_state::{
     Command, HeldVerdict, JobQuery, JobRef, JobView, MasterCommand, MemberFilter, MemberRange, MemberView, Operation,
     Outcome, Purge, Query, ReleaseCause, StoppingAttempt, TaskFilter, TaskState, TaskView,
 };
-use protocol::{Attempt, Epoch, Fence, TaskId};
 
 use super::laws::definition;
 use super::words::{in_words, request};

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::client::CallWork;
+use tenure_protocol::version::Version;
+use tenure_state::dice::Dice;
+use tenure_state::{
     Delivery, JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, NewJob, Operation, Query,
     TaskDefinition, TaskSpec,
 };
-use protocol::version::Version;
 
 use crate::calls::orders::{LIMITS, Orders};
 use crate::host::KINDS;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use protocol::state::{
+use tenure_protocol::{JobId, TaskId};
+use tenure_state::{
     ClusterChange, JobAction, JobQuery, JobRef, JobSetting, JobStop, JobView, LiveTask, Operation, Query, State,
     TaskDefinition, TaskDetails, TaskPart, TaskStage,
 };
-use protocol::{JobId, TaskId};
 
 use crate::checks::check::Verdict;
 use crate::checks::hooks::details;

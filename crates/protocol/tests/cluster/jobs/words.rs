@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::{JobId, TaskId};
+use tenure_state::{
     Answer, Delivery, JobAction, JobAnswer, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter,
     MemberRange, NewJob, Operation, Query, Refusal, RefusalCode, Refused, Resources, TaskDefinition, TaskSpec,
 };
-use protocol::{JobId, TaskId};
 
 use super::calls::hook;
 use crate::script::{Words, span};

@@ -5,7 +5,7 @@ mod files;
 
 use std::collections::BTreeMap;
 
-use protocol::state::*;
+use tenure_state::*;
 
 use super::observation::{Observation, all_jobs, is_archived, is_pinned, steps_of};
 use super::{Results, variant};

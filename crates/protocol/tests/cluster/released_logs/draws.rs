@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use protocol::access::EXEC;
-use protocol::state::bounds::STANDARD_KEEP;
-use protocol::state::dice::Dice;
-use protocol::state::*;
-use protocol::types::{ClusterTime, Fence};
-use protocol::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_protocol::access::EXEC;
+use tenure_protocol::types::{ClusterTime, Fence};
+use tenure_protocol::wire;
+use tenure_state::bounds::STANDARD_KEEP;
+use tenure_state::dice::Dice;
+use tenure_state::*;
 
 pub fn task(dice: &mut Dice) -> TaskDefinition {
     let is_once = dice.happens(300);

@@ -13,12 +13,12 @@ mod writes;
 
 use std::time::Duration;
 
-use protocol::access::EXEC;
-use protocol::state::bounds::{MAX_TTL, QUOTAS, Quota, STANDARD_KEEP};
-use protocol::state::dice::Dice;
-use protocol::state::*;
-use protocol::types::{Attempt, Fence, Incarnation, MessageId, NodeId, Seq, SessionId, TaskId, UnixTime};
-use protocol::version::{Build, Version};
+use tenure_protocol::access::EXEC;
+use tenure_protocol::types::{Attempt, Fence, Incarnation, MessageId, NodeId, Seq, SessionId, TaskId, UnixTime};
+use tenure_protocol::version::{Build, Version};
+use tenure_state::bounds::{MAX_TTL, QUOTAS, Quota, STANDARD_KEEP};
+use tenure_state::dice::Dice;
+use tenure_state::*;
 
 use super::census::Census;
 use super::observation::{Observation, all_tasks, is_archived};

@@ -23,10 +23,10 @@ use std::time::Duration;
 use std::{env, fs};
 
 use bytes::Bytes;
-use protocol::state::{Answer, ClusterChange, Command, Operation, State};
-use protocol::types::TaskId;
-use protocol::wire;
 use serde::{Deserialize, Serialize};
+use tenure_protocol::types::TaskId;
+use tenure_protocol::wire;
+use tenure_state::{Answer, ClusterChange, Command, Operation, State};
 
 use self::census::Census;
 use self::generator::Generator;

@@ -1,7 +1,7 @@
 //! Queries by which the generator and the census read a state.
 
-use protocol::state::*;
-use protocol::types::{MessageId, TaskId};
+use tenure_protocol::types::{MessageId, TaskId};
+use tenure_state::*;
 
 use super::draws;
 

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::{
-    self, AttemptReport, Delivery, Operation, Query, RosterChange, TaskLimits, TaskPlan, TaskSpec, When,
-};
-use protocol::types::UnixTime;
+use tenure_protocol::client::CallWork;
+use tenure_protocol::types::UnixTime;
+use tenure_state::{AttemptReport, Delivery, Operation, Query, RosterChange, TaskLimits, TaskPlan, TaskSpec, When};
 
 use super::{Stage, Words, span};
 use crate::calls::work::value;
@@ -21,7 +19,8 @@ impl Stage {
         let place = words.named.get("at").map(label);
         let is_once = words.named.get("run") == Some(&"once");
         // The key has the form of a client's random key, because each submission has another input.
-        let key = words.named.get("key").map(|key| format!("{kind}#auto-{:0>32}", state::text::hex(key.as_bytes())));
+        let key =
+            words.named.get("key").map(|key| format!("{kind}#auto-{:0>32}", tenure_state::text::hex(key.as_bytes())));
         let timeout = Duration::from_millis(words.number("timeout", 0));
         let outage = Duration::from_nanos(words.named.get("survive").copied().map_or(0, span));
         let count = names.len() as u64;
@@ -36,7 +35,7 @@ impl Stage {
         let parent = words.named.get("parent").map(|name| {
             let task = self.named(name);
             let fence = self.world.check.oracle.task(task).expect("a recorded task").fences[0];
-            state::Parent { task, fence: protocol::Fence(words.number("fence", fence.0)) }
+            tenure_state::Parent { task, fence: tenure_protocol::Fence(words.number("fence", fence.0)) }
         });
         let tasks = |call| {
             let specs = (0..count).map(|place_in_batch| {
@@ -51,12 +50,14 @@ impl Stage {
                 spec
             });
             let tasks = specs.map(|spec| {
-                let mut task = state::TaskDefinition::new(spec, plan.clone());
+                let mut task = tenure_state::TaskDefinition::new(spec, plan.clone());
                 task.options.parent = parent;
                 task.options.tenant = words.named.get("tenant").map(|name| (*name).to_owned());
                 task.options.submitter = words.named.get("by").map(|name| (*name).to_owned());
-                task.options.on_failure =
-                    words.named.get("hook").map(|&kind| state::TaskDefinition::from(TaskSpec::new(kind, "")).into());
+                task.options.on_failure = words
+                    .named
+                    .get("hook")
+                    .map(|&kind| tenure_state::TaskDefinition::from(TaskSpec::new(kind, "")).into());
                 task.options.resources = jobs::words::amounts(words);
                 task.options.survive_outage = outage;
                 task.options.headers.extend(words.named.get("program").copied().map(workflows::program_header));

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::durable::{Ballot, GENESIS};
-use protocol::state::{self, Query};
-use protocol::types::{NodeId, TaskId};
+use tenure_protocol::durable::{Ballot, GENESIS};
+use tenure_protocol::types::{NodeId, TaskId};
+use tenure_state::Query;
 
 use super::{Stage, Words};
 use crate::travel::place;
@@ -20,7 +20,7 @@ impl Stage {
             }
             "deadlocks" => {
                 let answer = self.world.check.oracle.state.query(&Query::Stalls { prefix: String::new() });
-                let found = state::Stalls::try_from(answer).expect("the answer fits").deadlocks;
+                let found = tenure_state::Stalls::try_from(answer).expect("the answer fits").deadlocks;
                 format!("deadlocks: {:?}", Vec::from_iter(found.iter().map(|it| (&self.tasks[&it.task], &it.cause))))
             }
             "records" => {
@@ -37,7 +37,7 @@ impl Stage {
                 format!("{}: {}", words.plain[1], self.world.archive_health(at).expect("it has an archiver"))
             }
             "deaths" => {
-                let view = self.world.check.oracle.state.master_view(protocol::Epoch(0));
+                let view = self.world.check.oracle.state.master_view(tenure_protocol::Epoch(0));
                 let tasks = view.tasks.into_iter().chain(view.returned);
                 let deaths = tasks.map(|it| (&self.tasks[&it.id], it.failure_history.map_or(0, |it| it.deaths)));
                 format!("deaths: {:?}", BTreeMap::from_iter(deaths))

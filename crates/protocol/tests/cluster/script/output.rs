@@ -1,10 +1,10 @@
 //! The output of a script: one line for each event, decision of the log and result of a call that it shows.
 
-use protocol::client::CallError;
-use protocol::effects::{Event, Role};
-use protocol::state::{Answer, MasterCommand, Outcome, TaskState};
-use protocol::types::{Attempt, TaskId};
-use protocol::worker;
+use tenure_protocol::client::CallError;
+use tenure_protocol::effects::{Event, Role};
+use tenure_protocol::types::{Attempt, TaskId};
+use tenure_protocol::worker;
+use tenure_state::{Answer, MasterCommand, Outcome, TaskState};
 
 use super::Stage;
 use crate::checks::oracle::Decided;

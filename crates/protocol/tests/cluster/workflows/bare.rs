@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::{
+use tenure_protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
+use tenure_state::{
     Answer, AttemptReport, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren,
     Operation, Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Remedy, Replay, ReplayChoice, Replayed,
     ScheduleDefinition, ScheduleOperation, SignalWithStart, Stalls, State, StepAction, StepOutcome, StepRecord,
     Suspension, TaskFilter, Timing, UndeliveredSignals, When,
 };
-use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
 use super::laws::{Laws, records};
 use super::programs::{

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::client::CallWork;
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
+use tenure_protocol::TaskId;
+use tenure_protocol::client::CallWork;
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
 
 use super::laws::records;
 use super::programs::{Action, KIND, LIMIT, Program, SIGNALS, draw_workflow, set_limit};

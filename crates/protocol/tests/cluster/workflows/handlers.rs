@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::worker::RunOrder;
+use tenure_protocol::{Fence, TaskId};
+use tenure_state::{
     Answer, JobTask, NewChildren, Operation, Outcome, Query, RefusalCode, Refused, StepAction, StepKind, StepOutcome,
     StepQuery, StepRecord, Suspension, TaskDefinition, When,
 };
-use protocol::worker::RunOrder;
-use protocol::{Fence, TaskId};
 
 use super::ToWorkflows;
 use super::programs::{Action, Instruction, Program, failure, retry, store, store_error, undo_task};

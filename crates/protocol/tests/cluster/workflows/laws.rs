@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{
+use tenure_protocol::{ClusterTime, Fence, TaskId};
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::{
     Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
     SignalWithStart, State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
 };
-use protocol::{ClusterTime, Fence, TaskId};
 
 use super::model::Task;
 use super::programs::{COUNTER, KIND, LIMIT, undone_step};

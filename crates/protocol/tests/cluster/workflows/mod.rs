@@ -17,9 +17,9 @@ mod programs;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::Fence;
-use protocol::client::{CallError, CallWork};
-use protocol::state::{Answer, Refused};
+use tenure_protocol::Fence;
+use tenure_protocol::client::{CallError, CallWork};
+use tenure_state::{Answer, Refused};
 
 pub use self::bare::BareWorkflows;
 use self::handlers::Handler;

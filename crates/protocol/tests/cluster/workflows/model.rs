@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::{
+use tenure_protocol::{ClusterTime, Fence, TaskId};
+use tenure_state::{
     Command, MasterCommand, NewChildren, Outcome, ReleaseCause, StepAction, StepKind, StepOutcome, StepRecord,
     TaskLimits, TaskStage, When,
 };
-use protocol::{ClusterTime, Fence, TaskId};
 
 use self::races::Sent;
 use self::suspensions::Pause;

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::bounds::MIN_KEEP;
-use protocol::state::dice::Dice;
-use protocol::state::{
+use tenure_protocol::{Fence, TaskId};
+use tenure_state::bounds::MIN_KEEP;
+use tenure_state::dice::Dice;
+use tenure_state::{
     Limit, LimitOperation, Operation, Options, Outcome, Restart, State, StepAction, Suspension, TaskDefinition,
     TaskEffect, TaskSpec,
 };
-use protocol::{Fence, TaskId};
 
 use crate::jobs::laws::definition;
 

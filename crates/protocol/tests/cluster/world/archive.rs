@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::archive::{
+use tenure_protocol::archive::{
     ArchiveDisk, ArchiveMode, ArchiveSettings, ArchiveSpace, ArchiveWork, Archiver, Bundle, BundleContents, DiskDemand,
     FileName, MemoryDisk, ReadError,
 };
-use protocol::state::{Answer, Query, RefusalCode, Refused, TaskState};
+use tenure_state::{Answer, Query, RefusalCode, Refused, TaskState};
 
 use super::*;
 use crate::host::Disk;
@@ -40,7 +40,12 @@ impl Options {
     /// Draws the settings of `seed` for a cluster that archives every finished task, and whose voters change often.
     pub fn draw_with_archive(seed: u64) -> Self {
         let drawn = Self::draw(seed);
-        Self { has_archive: true, speaks: protocol::version::Version::NEWEST, has_only_slow_disks: false, ..drawn }
+        Self {
+            has_archive: true,
+            speaks: tenure_protocol::version::Version::NEWEST,
+            has_only_slow_disks: false,
+            ..drawn
+        }
     }
 }
 

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::archive::{BackupCheck, BackupCursor, Bundle, BundleContents, FileName, FilePart};
-use protocol::client::{CallError, Consistency};
-use protocol::state::{Answer, State};
+use tenure_protocol::archive::{BackupCheck, BackupCursor, Bundle, BundleContents, FileName, FilePart};
+use tenure_protocol::client::{CallError, Consistency};
+use tenure_state::{Answer, State};
 
 use super::*;
 

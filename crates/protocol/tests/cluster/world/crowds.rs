@@ -1,7 +1,7 @@
 //! Crowds: further nodes that only have links to the masters, so that sessions are stretched and shortened again (F10).
 
-use protocol::effects::LocalInput;
-use protocol::{Incarnation, master};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::{Incarnation, master};
 
 use super::World;
 use crate::checks::check::Verdict;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::TaskId;
-use protocol::replica::{Replica, TaskNews};
-use protocol::task_history::{EndedTask, PastTask};
+use tenure_protocol::TaskId;
+use tenure_protocol::replica::{Replica, TaskNews};
+use tenure_protocol::task_history::{EndedTask, PastTask};
 
 /// The ends that the replicas have told.
 #[derive(Default)]

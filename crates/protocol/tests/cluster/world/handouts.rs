@@ -1,8 +1,8 @@
 //! The attempts that a node holds for programs, and the law for their losses (D47).
 
-use protocol::state::{Answer, HistoryEvent, Outcome, Query, ReleaseCause};
-use protocol::worker::{Handout, HandoutInput, Input, RunOrder, Unreported};
-use protocol::{Attempt, Fence};
+use tenure_protocol::worker::{Handout, HandoutInput, Input, RunOrder, Unreported};
+use tenure_protocol::{Attempt, Fence};
+use tenure_state::{Answer, HistoryEvent, Outcome, Query, ReleaseCause};
 
 use super::World;
 

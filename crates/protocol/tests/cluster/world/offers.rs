@@ -1,13 +1,13 @@
 //! Offers that change: handlers that lend their slots, and programs that poll too late (D17, D21).
 
-use protocol::client::CallWork;
-use protocol::effects::LocalInput;
-use protocol::master::ToWorker;
-use protocol::state::dice::Dice;
-use protocol::state::{Operation, Parent, TaskDefinition, TaskSpec};
-use protocol::version::Version;
-use protocol::worker::{Input, Loan, OutsideInput};
-use protocol::{Epoch, Fence};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::master::ToWorker;
+use tenure_protocol::version::Version;
+use tenure_protocol::worker::{Input, Loan, OutsideInput};
+use tenure_protocol::{Epoch, Fence};
+use tenure_state::dice::Dice;
+use tenure_state::{Operation, Parent, TaskDefinition, TaskSpec};
 
 use super::World;
 use super::programs::SLOTS;

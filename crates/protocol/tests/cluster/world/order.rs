@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::Epoch;
-use protocol::state::dice::Dice;
+use tenure_protocol::Epoch;
+use tenure_state::dice::Dice;
 
 use super::World;
 use crate::checks::backfill::LatestStarts;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::client::CallWork;
-use protocol::state::{Delivery, TaskSpec};
-use protocol::worker::{Address, HandoutInput, PREFETCH_WAIT};
-use protocol::{Epoch, Fence};
+use tenure_protocol::client::CallWork;
+use tenure_protocol::worker::{Address, HandoutInput, PREFETCH_WAIT};
+use tenure_protocol::{Epoch, Fence};
+use tenure_state::{Delivery, TaskSpec};
 
 use super::World;
 use super::programs::{Relayed, SLOTS};

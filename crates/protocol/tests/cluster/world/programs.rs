@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::effects::LocalInput;
-use protocol::master::Grant;
-use protocol::profile::shortened;
-use protocol::state::{self, Answer, Offer, Outcome, Query};
-use protocol::version::Version;
-use protocol::worker::{
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::master::Grant;
+use tenure_protocol::profile::shortened;
+use tenure_protocol::version::Version;
+use tenure_protocol::worker::{
     AbortCause, Address, ExternalWorkerEvent, Handout, HandoutInput, Input, Moved, OutsideInput, PollFacts, RunOrder,
     WorkerRegistration,
 };
-use protocol::{Fence, Incarnation, NodeId, TaskId};
+use tenure_protocol::{Fence, Incarnation, NodeId, TaskId};
+use tenure_state::{Answer, Offer, Outcome, Query};
 
 use super::resources::offered;
 use super::{Happening, Seen, World};
@@ -50,7 +50,7 @@ pub struct Program {
 /// An attempt that a program has.
 struct WorkerAttempt {
     grant: Grant,
-    options: state::Options,
+    options: tenure_state::Options,
     holder: Holder,
     since: u64,
     /// `None` while it runs.
@@ -290,9 +290,9 @@ impl World {
         let (address, at) = (program.address, program.at);
         let (kinds, labels) = (KINDS.map(str::to_owned).into(), [("at".to_owned(), "outside".to_owned())].into());
         let offer = Offer { label: format!("p{index}"), slots: SLOTS, kinds, labels };
-        let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
+        let program = tenure_state::Program { ttl: TTL, can_move, ..tenure_state::Program::default() };
         let (resources, gpu_ids) = offered(self.options.has_resources, address.moves.0, self.options.spare_gpus);
-        let offer = state::WorkerOffer { resources, ..offer.into() };
+        let offer = tenure_state::WorkerOffer { resources, ..offer.into() };
         let registration = Box::new(WorkerRegistration { program, offer, gpu_ids, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
     }

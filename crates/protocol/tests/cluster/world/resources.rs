@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::Epoch;
-use protocol::client::CallWork;
-use protocol::state::{Operation, Resources, TaskDefinition, TaskSpec};
+use tenure_protocol::Epoch;
+use tenure_protocol::client::CallWork;
+use tenure_state::{Operation, Resources, TaskDefinition, TaskSpec};
 
 use super::World;
 use crate::calls::work::value;

@@ -4,7 +4,7 @@
 //! * A node that has finished stays only for a node that still works, and only if the quorum needs it.
 //! * The last host of an actor ends a round when the other leaving nodes have reached it: not before, and soon after.
 
-use protocol::replica::Departure;
+use tenure_protocol::replica::Departure;
 
 use super::*;
 

@@ -1,9 +1,9 @@
 //! The safety properties, called laws, that hold in every state. The one for leases needs a world with a clock.
 
-use protocol::consensus::Consensus;
-use protocol::effects::Role;
-use protocol::{Index, LogId};
 use stateright::Property;
+use tenure_protocol::consensus::Consensus;
+use tenure_protocol::effects::Role;
+use tenure_protocol::{Index, LogId};
 
 use super::Bounds;
 use super::state::{Committed, State};

@@ -27,10 +27,10 @@ mod state;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
-use protocol::consensus::TargetConfig;
-use protocol::consensus::mutants::{Bug, set};
-use protocol::{NodeId, Profile};
 use stateright::{Checker, HasDiscoveries, Model, Property};
+use tenure_protocol::consensus::TargetConfig;
+use tenure_protocol::consensus::mutants::{Bug, set};
+use tenure_protocol::{NodeId, Profile};
 
 use crate::swarm::words;
 use state::{Action, State};

@@ -6,10 +6,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::consensus::{Config, Consensus, Effect, Input, Message};
-use protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta, Snapshot};
-use protocol::effects::Role;
-use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+use tenure_protocol::consensus::{Config, Consensus, Effect, Input, Message};
+use tenure_protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta, Snapshot};
+use tenure_protocol::effects::Role;
+use tenure_protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
 
 use super::Bounds;
 

@@ -86,7 +86,7 @@ impl World {
     pub(super) fn announce(&mut self, name: NodeId, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
         let incoming = tasks.iter().zip(0..).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            requirements: protocol::state::Requirements::of(task),
+            requirements: tenure_state::Requirements::of(task),
             priority: task.priority,
         });
         let (epoch, tasks) = (self.log.epoch, incoming.collect());

@@ -82,10 +82,7 @@ impl World {
                 }
             }
             (_, Ok(Answer::Refused(refused))) => {
-                assert!(
-                    !matches!(refused, protocol::state::Refused::Stale(_)),
-                    "a call meets its own trace: {refused}"
-                );
+                assert!(!matches!(refused, tenure_state::Refused::Stale(_)), "a call meets its own trace: {refused}");
             }
             _ => {}
         }

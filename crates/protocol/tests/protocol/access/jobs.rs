@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use protocol::access::*;
-use protocol::state::{
+use tenure_protocol::access::*;
+use tenure_protocol::types::{Fence, TaskId, UnixTime};
+use tenure_state::{
     Answer, JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter, MemberRange, MemberView,
     NewChildren, NewJob, Operation, Query, Remedy, ScheduleDefinition, ScheduleOperation, ScheduleRange, SourceLine,
     StepAction, StepKind, StepPage, StepQuery, StepRecord, TaskDefinition, TaskEffect, TaskPart, TaskSpec, Timing,
     replay_key,
 };
-use protocol::types::{Fence, TaskId, UnixTime};
 
 use super::teams::{read, state_after, team};
 
@@ -21,7 +21,7 @@ fn add(kind: &str) -> JobAction {
     let task = JobTask::new(TaskSpec::new(kind, "input").into(), "summary");
     JobAction::Add {
         first: 1,
-        tasks: vec![state::with_fields!(JobTask { source: Some(SourceLine::new(2, kind.to_owned())), ..task })],
+        tasks: vec![tenure_state::with_fields!(JobTask { source: Some(SourceLine::new(2, kind.to_owned())), ..task })],
     }
 }
 
@@ -33,14 +33,14 @@ fn submitting(kind: &str) -> [JobAction; 4] {
         add(kind),
         JobAction::Retry(Box::new(JobRetry::new([kind.to_owned()].into()))),
         JobAction::Configure(settings.clone()),
-        JobAction::Open(Box::new(state::with_fields!(NewJob { settings, ..NewJob::new() }))),
+        JobAction::Open(Box::new(tenure_state::with_fields!(NewJob { settings, ..NewJob::new() }))),
     ]
 }
 
 #[test]
 fn a_job_waits_only_for_jobs_of_its_team() {
     for (other, is_allowed) in [("a/first", true), ("b/first", false)] {
-        let new = state::with_fields!(NewJob { after: [other.to_owned()].into(), ..NewJob::new() });
+        let new = tenure_state::with_fields!(NewJob { after: [other.to_owned()].into(), ..NewJob::new() });
         let operation = on("a/job", JobAction::Open(Box::new(new)));
         assert_eq!(judge(&team("a/"), AccessRequest::Write(&operation)).is_ok(), is_allowed, "{other}");
     }
@@ -92,7 +92,8 @@ fn step_actions(name: &str) -> Vec<StepAction> {
     let mut limited = TaskDefinition::from(TaskSpec::new("a/x", ""));
     limited.plan.limits.names.insert(name.into());
     let child = |task| NewChildren::new(1, 1, vec![JobTask::new(task, "")]);
-    let undone = state::with_fields!(NewChildren { undo: Some(task.clone()), ..NewChildren::new(0, 1, Vec::new()) });
+    let undone =
+        tenure_state::with_fields!(NewChildren { undo: Some(task.clone()), ..NewChildren::new(0, 1, Vec::new()) });
     let store = |effect| StepAction::Store { fence, value: "".into(), effects: vec![effect], took: Duration::ZERO };
     vec![
         StepAction::Children { fence, part: Box::new(child(task.clone())) },
@@ -145,7 +146,10 @@ fn a_team_sees_neither_the_jobs_nor_the_members_of_another() {
     let open = |job| {
         on(
             job,
-            JobAction::Open(Box::new(state::with_fields!(NewJob { description: "b/command".into(), ..NewJob::new() }))),
+            JobAction::Open(Box::new(tenure_state::with_fields!(NewJob {
+                description: "b/command".into(),
+                ..NewJob::new()
+            }))),
         )
     };
     let state = state_after([open("a/job"), open("b/job"), on("a/job", add("b/x")), on("b/job", add("a/x"))]);
@@ -184,12 +188,12 @@ fn a_step_shows_no_more_of_its_child_than_the_job_does() {
     let members = state.query(&query);
     let step_with = |members: Answer| {
         let only_child = <(JobView, Vec<MemberView>)>::try_from(members).unwrap().1.pop().map(Box::new);
-        state::with_fields!(StepRecord { only_child, ..StepRecord::new("pack".into(), StepKind::Children, 1) })
+        tenure_state::with_fields!(StepRecord { only_child, ..StepRecord::new("pack".into(), StepKind::Children, 1) })
     };
     let answers = |step: StepRecord| {
         [
             Answer::Step(Box::new(step.clone())),
-            Answer::Steps(state::with_fields!(StepPage { steps: vec![step], ..StepPage::default() })),
+            Answer::Steps(tenure_state::with_fields!(StepPage { steps: vec![step], ..StepPage::default() })),
         ]
     };
     for access in [team(""), team("a/"), Access { role: ClientRole::Observer, prefix: String::new() }] {
@@ -200,7 +204,7 @@ fn a_step_shows_no_more_of_its_child_than_the_job_does() {
 
 #[test]
 fn an_observer_sees_no_commands() {
-    let new = state::with_fields!(NewJob { description: "secret".into(), ..NewJob::new() });
+    let new = tenure_state::with_fields!(NewJob { description: "secret".into(), ..NewJob::new() });
     let state = state_after([on("job", JobAction::Open(Box::new(new))), on("job", add("x"))]);
     let query = Query::Jobs(JobQuery::Members(JobRef::new("job", None), MemberRange::new(1, 10, MemberFilter::All)));
     for (role, expected) in [(ClientRole::Observer, ("", "")), (ClientRole::Submitter, ("secret", "summary"))] {

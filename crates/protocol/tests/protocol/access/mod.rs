@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::access::*;
-use protocol::client::{CallWork, RequestBody};
-use protocol::forms::samples;
-use protocol::state::{
+use tenure_protocol::access::*;
+use tenure_protocol::client::{CallWork, RequestBody};
+use tenure_protocol::forms::samples;
+use tenure_protocol::types::{ClaimId, Revision, SessionId, UnixTime};
+use tenure_state::{
     About, AccessList, Caller, Claim, Condition, CounterOperation, Delete, Expect, KeyOperation, Life, List, Mode,
     OpenSession, Operation, Put, Query, ReadPath, RightId, RightKind, RightOperation, TaskFilter, TaskLimits, TaskPlan,
     TaskRange, TaskSpec, Transaction, TreeBatch, TreeOperation, TreeStep, Update,
 };
-use protocol::types::{ClaimId, Revision, SessionId, UnixTime};
 
 /// The effect of a prefix on a request that names nothing with this prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,7 +240,8 @@ fn a_node_is_asked_by_observers_and_creates_a_cluster_only_for_admins() {
 #[test]
 fn the_library_and_the_links_are_judged_alike() {
     let opening = OpenSession { ttl: Duration::from_secs(1), about: About::default() };
-    let (to, epoch, consistency) = (None, protocol::types::Epoch(1), protocol::client::Consistency::Stale);
+    let (to, epoch, consistency) =
+        (None, tenure_protocol::types::Epoch(1), tenure_protocol::client::Consistency::Stale);
     for (work, needed) in [
         (CallWork::Write(Operation::Close), Submitter),
         (CallWork::Read(Query::Nodes, consistency), Observer),

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use protocol::access::*;
-use protocol::state::{
+use tenure_protocol::access::*;
+use tenure_protocol::task_history::{HistoryPage, HistorySearch, PastTask};
+use tenure_protocol::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
+use tenure_protocol::version::Version;
+use tenure_state::{
     About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, OpenSession, Operation,
     Overlap, Put, Query, RightOperation, Schedule, State, TaskDefinition, TaskEffect, TaskFilter, TaskLimits, TaskPlan,
     TaskRange, TaskSearch, TaskSpec, Timing, WorkerView,
 };
-use protocol::task_history::{HistoryPage, HistorySearch, PastTask};
-use protocol::types::{ClusterTime, Incarnation, NodeId, Seq, SessionId, TaskId};
-use protocol::version::Version;
 
 pub(super) fn team(prefix: &str) -> Access {
     Access { role: ClientRole::Operator, prefix: prefix.into() }
@@ -208,13 +208,13 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
         assert!(
             CheckedRead::begin(
                 &team("a/"),
-                query(state::with_fields!(TaskSearch { job, schedule, ..TaskSearch::default() }))
+                query(tenure_state::with_fields!(TaskSearch { job, schedule, ..TaskSearch::default() }))
             )
             .is_err()
         );
     }
     for (role, is_allowed) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
-        let search = state::with_fields!(HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) });
+        let search = tenure_state::with_fields!(HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) });
         let access = Access { role, prefix: String::new() };
         assert_eq!(CheckedRead::begin(&access, Query::TaskHistory(Box::new(search))).is_ok(), is_allowed);
     }
@@ -229,7 +229,7 @@ fn the_limits_of_others_are_hidden_in_an_own_task() {
         Operation::Limit(set),
         Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a/x", ""); 2], plans },
     ]);
-    let query = Query::Details(vec![TaskId(2)], protocol::state::TaskPart::View);
+    let query = Query::Details(vec![TaskId(2)], tenure_state::TaskPart::View);
     assert!(format!("{:?}", read(&state, &team(""), query.clone())).contains("b/customer"));
     let shown = format!("{:?}", read(&state, &team("a/"), query));
     assert!(shown.contains("(hidden)") && !shown.contains("b/"), "{shown}");
@@ -257,7 +257,7 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
 #[test]
 fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
     let task = |kind: &str| {
-        state::with_fields!(PastTask {
+        tenure_state::with_fields!(PastTask {
             schedule: Some("b/nightly".into()),
             job: Some(("b/frames".into(), 1)),
             key: Some("b/order".into()),
@@ -265,7 +265,7 @@ fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
                 1,
                 TaskId(1),
                 kind.into(),
-                protocol::state::TaskStage::Done,
+                tenure_state::TaskStage::Done,
                 1,
                 None,
                 None,

@@ -1,6 +1,6 @@
 //! Tests of the time for which a master waits for attempts that survive outages.
 
-use protocol::state::{TaskDefinition, WorkerOffer};
+use tenure_state::{TaskDefinition, WorkerOffer};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of the placement of tasks that workers have declined (D54).
 
-use protocol::state::{Suspension, WorkerOffer};
+use tenure_state::{Suspension, WorkerOffer};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Tests of the reasons why tasks wait.
 
-use protocol::access::{Access, ClientRole};
-use protocol::state::{Query, When};
-use protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
+use tenure_protocol::access::{Access, ClientRole};
+use tenure_protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
+use tenure_state::{Query, When};
 
 use super::resources::{asking, behind_a_large_member, with_offers};
 use super::*;
@@ -31,7 +31,7 @@ fn the_workers_are_judged_for_a_task_that_is_not_due_with_and_without_a_master()
     assert_eq!(reasons(&waits[0]), [None, Some(Unfit::TOO_SMALL)]);
     assert!(matches!(&waits[0].holds[..], [hold] if hold.code == HoldCode::PLAN && hold.end.time.is_some()));
     assert!(waits[1].fits_nowhere() && waits[1].workers[0].missing_labels.contains_key("zone"));
-    let by_offers = waits.map(|wait| state::with_fields!(TaskWait { is_from_master: false, ..wait })).to_vec();
+    let by_offers = waits.map(|wait| tenure_state::with_fields!(TaskWait { is_from_master: false, ..wait })).to_vec();
     assert_eq!(bench.state.query(&Query::Waits(vec![TaskId(1), TaskId(2)])), Answer::Waits(by_offers));
 }
 
@@ -79,7 +79,7 @@ fn a_prefix_hides_the_tasks_of_other_teams() {
     let visible = Vec::<TaskWait>::try_from(access.visible(answer)).unwrap();
     assert_eq!(
         (visible.len(), first_end(&visible[0])),
-        (1, &state::with_fields!(WaitEnd { unnamed: 1, ..WaitEnd::new() }))
+        (1, &tenure_state::with_fields!(WaitEnd { unnamed: 1, ..WaitEnd::new() }))
     );
 }
 

@@ -1,7 +1,7 @@
 //! Tests of tasks that have failed or whose workers have died: on which workers they run next.
 
-use protocol::master::inspection::TIMEOUT;
-use protocol::state::{
+use tenure_protocol::master::inspection::TIMEOUT;
+use tenure_state::{
     Failing, GpuOffer, GpuSet, Limit, LimitOperation, LiveTask, PolicyChoices, Query, TaskDefinition, TaskLimits,
     TaskPlan, WorkerOffer,
 };
@@ -124,7 +124,7 @@ fn beside_other_work_the_only_task_that_fails_waits_once() {
     let (mut bench, mut other) = (Bench::with_workers(&[(B, 1), (C, 1)]), echo());
     let task = bench.submit(TaskSpec { retries: 2, ..eager() });
     bench.settle();
-    other.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
+    other.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "other".into());
     bench.submit(other);
     bench.settle();
     bench.finish(task, failed());
@@ -137,7 +137,7 @@ fn last_tries_wait_five_minutes_for_a_worker_with_other_work_or_a_waiting_parent
     for (tenant, memory) in [("other", 0), ("own", 1)] {
         let spec = |tenant: &str| {
             let mut spec = TaskSpec { retries: 1, ..eager() };
-            spec.needs.insert(protocol::state::migration::TENANT_LABEL.into(), tenant.into());
+            spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), tenant.into());
             spec
         };
         let mut bench = Bench::new();
@@ -275,7 +275,7 @@ fn the_failures_of_one_tenant_bar_no_other() {
     run_tasks(&mut bench, 3, &eager(), B);
     let own = TaskSpec { retries: 0, ..echo() };
     let mut other = own.clone();
-    other.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
+    other.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "other".into());
     let tasks = bench.submit_all(vec![own.clone(), own, other.clone(), other]);
     bench.settle();
     assert_eq!(bench.tasks_on(B), tasks[2..]);
@@ -287,7 +287,7 @@ fn the_failures_of_one_tenant_bar_no_other() {
 fn a_new_master_does_not_blame_other_work_for_the_failures_of_a_tenant() {
     let (mut bench, mut broken) = (Bench::new(), eager());
     bench.greet_both();
-    broken.needs.insert(protocol::state::migration::TENANT_LABEL.into(), "other".into());
+    broken.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "other".into());
     run_tasks(&mut bench, 3, &broken, B);
     bench.live(&[B, C], LAN.renewal);
     assert!(bench.failing(B).is_some());
@@ -365,7 +365,7 @@ fn a_worker_whose_default_is_no_retries_gets_no_probes() {
     let mut bench = Bench::new();
     bench.greet_both();
     let defaults =
-        [(echo().kind, state::with_fields!(PolicyChoices { retries: Some(0), ..PolicyChoices::new() }))].into();
+        [(echo().kind, tenure_state::with_fields!(PolicyChoices { retries: Some(0), ..PolicyChoices::new() }))].into();
     assert_eq!(bench.operate(Operation::DeclareDefaults(B, defaults)), Answer::Ok);
     assert_eq!(run_tasks(&mut bench, 3, &TaskSpec { retries: 1, ..eager() }, B), 3);
     bench.live(&[B, C], TIMEOUT);

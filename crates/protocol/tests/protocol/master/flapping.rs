@@ -1,7 +1,7 @@
 //! Tests of the pause of workers that keep losing their sessions.
 
-use protocol::state::Program;
-use protocol::worker::{Address, FromOutside};
+use tenure_protocol::worker::{Address, FromOutside};
+use tenure_state::Program;
 
 use super::*;
 
@@ -27,7 +27,7 @@ impl Bench {
 
     fn announced_pause(&mut self) -> Option<u64> {
         std::mem::take(&mut self.effects.publish).into_iter().find_map(|event| {
-            let protocol::effects::Event::Warning(line) = event else { return None };
+            let tenure_protocol::effects::Event::Warning(line) = event else { return None };
             line.split_once("for the next ")?.1.split(' ').next()?.parse().ok()
         })
     }
@@ -51,7 +51,7 @@ fn an_external_worker_is_recognised_by_its_process() {
         for stay in 0..3 {
             let (pid, ttl) = (if is_same_process { 7 } else { stay }, LAN.session);
             let program = Program { host: "laptop".into(), pid: Some(pid), ttl, can_move: true };
-            let offer = protocol::state::WorkerOffer::from(offer());
+            let offer = tenure_state::WorkerOffer::from(offer());
             bench.wait(LAN.session * 3);
             bench.settle();
             let message = FromOutside {

@@ -1,9 +1,9 @@
 //! Tests of the sessions and offers of very many nodes.
 
-use protocol::master::inspection::node_ttl;
-use protocol::state::bounds::{MAX_NODES, MAX_TTL};
-use protocol::state::{ImageRestorer, NodeSession, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
-use protocol::wire;
+use tenure_protocol::master::inspection::node_ttl;
+use tenure_protocol::wire;
+use tenure_state::bounds::{MAX_NODES, MAX_TTL};
+use tenure_state::{ImageRestorer, NodeSession, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
 
 use super::*;
 
@@ -53,7 +53,7 @@ fn the_time_to_live_follows_the_number_of_nodes_and_no_deadline_falls() {
 
 #[test]
 fn a_stretched_session_is_not_longer_than_the_state_allows() {
-    let (bench, profile) = (Bench::new(), protocol::Profile { session: MAX_TTL / 3, ..LAN });
+    let (bench, profile) = (Bench::new(), tenure_protocol::Profile { session: MAX_TTL / 3, ..LAN });
     let view = bench.state.master_view(bench.epoch);
     let mut master = Mastership::new(B, profile);
     master.step(Nanos(0), Input::Begin(Box::new(view)), &mut Effects::default());

@@ -1,7 +1,7 @@
 //! Tests of the placement of failure hooks (M13).
 
-use protocol::access::EXEC;
-use protocol::state::{Resources, TaskDefinition, WorkerOffer};
+use tenure_protocol::access::EXEC;
+use tenure_state::{Resources, TaskDefinition, WorkerOffer};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of jobs whose settings change.
 
-use protocol::state::{JobAction, JobRef, JobSetting, JobTask, WorkerOffer};
+use tenure_state::{JobAction, JobRef, JobSetting, JobTask, WorkerOffer};
 
 use super::*;
 

@@ -22,20 +22,20 @@ mod steps;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::effects::{Effects, LocalInput, OutgoingMessage};
-use protocol::master::inspection::UNDER_WAY_MAX;
-use protocol::master::*;
-use protocol::master::{Lease, WorkerRenewal};
-use protocol::message::Body;
-use protocol::profile::Profile;
-use protocol::replica;
-use protocol::state::{
+use tenure_protocol::effects::{Effects, LocalInput, OutgoingMessage};
+use tenure_protocol::master::inspection::UNDER_WAY_MAX;
+use tenure_protocol::master::*;
+use tenure_protocol::master::{Lease, WorkerRenewal};
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::Profile;
+use tenure_protocol::replica;
+use tenure_protocol::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Seq, SessionId, TaskId};
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::worker::{HeldGrant, LAST_WORDS, ToMaster};
+use tenure_state::{
     Answer, Begun, ClusterChange, Command, Delivery, Host, MasterCommand, Offer, Operation, Outcome, PauseOperation,
     Put, Refused, ReleaseCause, State, TaskSpec, TaskState, Ticket,
 };
-use protocol::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Seq, SessionId, TaskId};
-use protocol::version::{Build, Version};
-use protocol::worker::{HeldGrant, LAST_WORDS, ToMaster};
 
 const OWN: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -1,7 +1,7 @@
 //! Tests of shares and backfilling.
 
-use protocol::state::{TaskDefinition, WorkerOffer};
-use protocol::waits::Unfit;
+use tenure_protocol::waits::Unfit;
+use tenure_state::{TaskDefinition, WorkerOffer};
 
 use super::resources::{asking, with_offers};
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of the placement of tasks on workers.
 
-use protocol::state::{TaskLimits, TaskPlan};
+use tenure_state::{TaskLimits, TaskPlan};
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn incoming_as(bench: &mut Bench, specs: Vec<TaskSpec>) -> (Command, Vec<Incomin
     let (session, seq) = bench.client;
     let incoming = specs.iter().zip(0..).map(|(spec, place)| IncomingTask {
         ticket: Ticket { client: session, seq, place },
-        requirements: protocol::state::Requirements::of(spec),
+        requirements: tenure_state::Requirements::of(spec),
         priority: spec.priority,
     });
     let tasks = incoming.collect();
@@ -414,7 +414,7 @@ fn old_tasks_have_their_turns_within_one_placement_too() {
 /// Returns a task of this tenant.
 fn of_tenant(tenant: &str) -> TaskSpec {
     let mut spec = echo();
-    spec.needs.insert(protocol::state::migration::TENANT_LABEL.into(), tenant.into());
+    spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), tenant.into());
     spec
 }
 
@@ -458,7 +458,7 @@ fn neither_early_grants_nor_prefetching_decide_between_tenants() {
 /// Returns a master at which `B` prefetches two attempts beyond its one slot, and `C` has these slots.
 fn with_prefetching(slots: u32) -> Bench {
     let mut bench = Bench::with_workers(&[(B, 1), (C, slots)]);
-    let prefetching = protocol::state::WorkerOffer { slots: 1, prefetch: 2, ..offer().into() };
+    let prefetching = tenure_state::WorkerOffer { slots: 1, prefetch: 2, ..offer().into() };
     bench.hello_offering(B, prefetching.into(), &[]);
     bench.settle();
     bench
@@ -494,7 +494,7 @@ fn a_later_attempt_is_neither_prefetched_nor_starved() {
 #[test]
 fn a_task_whose_grant_counts_as_its_start_waits_for_a_slot() {
     let limits = TaskLimits { one_per: Some("customer-17".into()), ..TaskLimits::default() };
-    let deadline = Some(protocol::state::When::In(Duration::from_secs(60)));
+    let deadline = Some(tenure_state::When::In(Duration::from_secs(60)));
     for (spec, plan) in [
         (once(), None),
         (echo(), Some(TaskPlan { limits, ..TaskPlan::default() })),

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use protocol::state::{
+use tenure_state::{
     Depth, JobAction, JobRef, JobSetting, JobTask, KeeperRoom, NewJob, Parent, Resources, TaskDefinition, WorkerOffer,
 };
 
@@ -224,7 +224,8 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 1)]);
     bench.ask(("cpus", 4), 0);
     let job = || JobRef::new("job", None);
-    let limited = state::with_fields!(NewJob { settings: vec![JobSetting::MaxRunning(Some(1))], ..NewJob::new() });
+    let limited =
+        tenure_state::with_fields!(NewJob { settings: vec![JobSetting::MaxRunning(Some(1))], ..NewJob::new() });
     bench.operate(Operation::Job(job(), JobAction::Open(Box::new(limited))));
     let sizes = std::iter::once(4).chain([1; 70]);
     let tasks = sizes.map(|cpus| JobTask::new(asking(("cpus", cpus), 0), "")).collect();

@@ -1,6 +1,6 @@
 //! Tests of worker sessions: hello, renewal, expiry and goodbye.
 
-use protocol::master::inspection::{READ_MAX, has_unread_tasks};
+use tenure_protocol::master::inspection::{READ_MAX, has_unread_tasks};
 
 use super::*;
 

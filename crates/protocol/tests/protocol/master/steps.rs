@@ -1,6 +1,6 @@
 //! Tests of attempts that are suspended at a step.
 
-use protocol::state::{Remedy, StepAction, Suspension, When, WorkerOffer};
+use tenure_state::{Remedy, StepAction, Suspension, When, WorkerOffer};
 
 use super::*;
 

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::client::{Denied, Origin, Request, RequestBody, Response};
-use protocol::durable::{Ballot, Durable, Genesis, Persist};
-use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
-use protocol::image::ImageWork;
-use protocol::master;
-use protocol::message::Body;
-use protocol::profile::Profile;
-use protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
-use protocol::state::{Answer, Command, MasterCommand, Offer, Operation};
-use protocol::types::{ClusterId, Incarnation, Nanos, NodeId, Seq, SessionId};
-use protocol::version::{Build, Version};
+use tenure_protocol::client::{Denied, Origin, Request, RequestBody, Response};
+use tenure_protocol::durable::{Ballot, Durable, Genesis, Persist};
+use tenure_protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
+use tenure_protocol::image::ImageWork;
+use tenure_protocol::master;
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::Profile;
+use tenure_protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
+use tenure_protocol::types::{ClusterId, Incarnation, Nanos, NodeId, Seq, SessionId};
+use tenure_protocol::version::{Build, Version};
+use tenure_state::{Answer, Command, MasterCommand, Offer, Operation};
 
 /// Three voters and the nodes that join them, each with a build of its own.
 #[derive(Clone)]

@@ -1,10 +1,10 @@
 //! Tests of the rise to the floor, with replicas whose disks and links answer immediately.
 
-use protocol::consensus::{Append, Message};
-use protocol::durable::{Entry, GENESIS, Payload};
-use protocol::replica::mixed_releases;
-use protocol::state::State;
-use protocol::types::{ClusterTime, Epoch, Index, LogId};
+use tenure_protocol::consensus::{Append, Message};
+use tenure_protocol::durable::{Entry, GENESIS, Payload};
+use tenure_protocol::replica::mixed_releases;
+use tenure_protocol::types::{ClusterTime, Epoch, Index, LogId};
+use tenure_state::State;
 
 use super::fleet::{Fleet, HOUR};
 use super::*;
@@ -68,7 +68,7 @@ fn v6_a_node_below_the_floor_serves_no_data_and_writes_no_snapshot() {
     let mut fleet = old_fleet();
     fleet.disks.get_mut(&1).unwrap().commit_hint = Index(GENESIS.index.0 + 2);
     fleet.start(1, Version::NEWEST);
-    protocol::replica::inspection::compaction(fleet.nodes.get_mut(&1).unwrap()).entries = 1;
+    tenure_protocol::replica::inspection::compaction(fleet.nodes.get_mut(&1).unwrap()).entries = 1;
     fleet.pass(5_000);
     let mut read = |query| fleet.ask_at(1, RequestBody::Read { query, consistency: Consistency::Stale });
     assert_eq!(read(Query::Get("tail".into())), Err(Denied::NotMaster));

@@ -1,12 +1,12 @@
 //! Tests of entries that an errand applies.
 
-use protocol::consensus::{Append, Message};
-use protocol::durable::{Entry, Payload};
-use protocol::effects::Event;
-use protocol::replica::Errand;
-use protocol::replica::inspection::UNAPPLIED_MAX;
-use protocol::state::ClientEnd;
-use protocol::types::{ClusterTime, Epoch, Index, LogId};
+use tenure_protocol::consensus::{Append, Message};
+use tenure_protocol::durable::{Entry, Payload};
+use tenure_protocol::effects::Event;
+use tenure_protocol::replica::Errand;
+use tenure_protocol::replica::inspection::UNAPPLIED_MAX;
+use tenure_protocol::types::{ClusterTime, Epoch, Index, LogId};
+use tenure_state::ClientEnd;
 
 use super::*;
 

@@ -13,22 +13,22 @@ mod voters;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
-use protocol::durable::Durable;
-use protocol::effects::{Effects, LocalInput};
-use protocol::events::{EventId, EventPage, EventsAfter};
-use protocol::profile::Profile;
-use protocol::replica::inspection::{self, HOLD, WATCH_TIMEOUT};
-use protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
-use protocol::state::{
+use tenure_protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
+use tenure_protocol::durable::Durable;
+use tenure_protocol::effects::{Effects, LocalInput};
+use tenure_protocol::events::{EventId, EventPage, EventsAfter};
+use tenure_protocol::profile::Profile;
+use tenure_protocol::replica::inspection::{self, HOLD, WATCH_TIMEOUT};
+use tenure_protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
+use tenure_protocol::types::{Attempt, ClusterId, Incarnation, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
+use tenure_protocol::version::{Build, Version};
+use tenure_protocol::waits::TaskWait;
+use tenure_protocol::{master, wire};
+use tenure_state::{
     Answer, Claim, ClaimState, Command, ImageRestorer, Join, KeyOperation, MasterCommand, Mode, NewJoinToken,
     Operation, Outcome, PauseOperation, Put, Query, Refused, ReleaseCause, RightId, RightKind, RightOperation,
     TaskSpec, TaskState, TokenHash, Transaction, Watch, WorkerKey, WorkerView,
 };
-use protocol::types::{Attempt, ClusterId, Incarnation, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
-use protocol::version::{Build, Version};
-use protocol::waits::TaskWait;
-use protocol::{master, wire};
 
 /// Returns the settings of a node that bootstraps a cluster alone.
 fn default_config(node: NodeId) -> Config {
@@ -48,9 +48,9 @@ fn default_config(node: NodeId) -> Config {
 }
 
 /// Returns the offer of a node with this build and no slots.
-fn newest_offer() -> protocol::state::Offer {
+fn newest_offer() -> tenure_state::Offer {
     let build = Build { speaks: Version::NEWEST, release: "test".into() };
-    protocol::state::Offer { labels: [(Build::LABEL.into(), build.to_label())].into(), ..Default::default() }
+    tenure_state::Offer { labels: [(Build::LABEL.into(), build.to_label())].into(), ..Default::default() }
 }
 
 /// Handles an input and all inputs that follow from it, and returns the responses to clients. The disk syncs each batch
@@ -69,7 +69,7 @@ fn step_until_idle(
         inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
         inputs.extend(effects.local.into_iter().filter_map(react));
         responses.extend(effects.send.into_iter().filter_map(|outgoing| match outgoing.body {
-            protocol::message::Body::Response(response) => Some(response),
+            tenure_protocol::message::Body::Response(response) => Some(response),
             _ => None,
         }));
     }
@@ -124,7 +124,7 @@ impl Alone {
     /// Opens the session of a node with this number of slots, or changes the number. Returns the responses to clients.
     fn open_node(&mut self, node: NodeId, slots: u32) -> Vec<Response> {
         let (epoch, ttl) = (self.replica.consensus().epoch(), Duration::from_secs(600));
-        let offer = protocol::state::Offer { slots, ..newest_offer() };
+        let offer = tenure_state::Offer { slots, ..newest_offer() };
         let open = MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl };
         self.step(Input::Propose { epoch, commands: vec![Command::Master(open)] })
     }
@@ -176,7 +176,7 @@ fn the_master_answers_why_a_bounded_number_of_tasks_wait() {
 }
 
 fn of_master() -> TaskWait {
-    state::with_fields!(TaskWait { is_from_master: true, ..TaskWait::new(TaskId(1), "echo".into()) })
+    tenure_state::with_fields!(TaskWait { is_from_master: true, ..TaskWait::new(TaskId(1), "echo".into()) })
 }
 
 #[test]
@@ -214,8 +214,8 @@ fn a_submission_that_finds_no_room_makes_no_entry() {
 
 #[test]
 fn an_operation_whose_refusal_would_be_long_does_not_reach_the_log() {
-    use protocol::state::{AccessList, ImportedKey, ScheduleOperation, Stat, TreeImport, TreeOperation};
-    use protocol::types::UnixTime;
+    use tenure_protocol::types::UnixTime;
+    use tenure_state::{AccessList, ImportedKey, ScheduleOperation, Stat, TreeImport, TreeOperation};
 
     let mut alone = Alone::new();
     let (session, date) = (alone.open_session(), UnixTime(u64::MAX));
@@ -551,7 +551,7 @@ fn a_watch_from_before_the_history_is_told_so() {
     let answer = alone.ask(2, watch("", Revision(49)));
     assert_eq!(answer, Some(Answer::Refused(Refused::Compacted { oldest: Revision(50) })));
     assert_eq!(alone.ask(3, watch("", Revision(50))), None, "a node that is behind waits");
-    let long = watch(&"k".repeat(protocol::state::bounds::MAX_KEY + 1), Revision(50));
+    let long = watch(&"k".repeat(tenure_state::bounds::MAX_KEY + 1), Revision(50));
     assert!(matches!(alone.ask(4, long), Some(Answer::Refused(Refused::TooLarge { .. }))));
 }
 
@@ -589,7 +589,7 @@ fn whoever_waits_for_a_right_hears_when_it_is_granted_and_whoever_watches_it_hea
     let read = |query| RequestBody::Read { query, consistency: Consistency::Linearizable };
     let wait = read(Query::AwaitClaim { right: right.clone(), claim: second.claim });
     assert_eq!(alone.ask(4, wait), None);
-    let shown = alone.ask(5, read(Query::Right { right: right.clone(), after: protocol::types::Fence(0) }));
+    let shown = alone.ask(5, read(Query::Right { right: right.clone(), after: tenure_protocol::types::Fence(0) }));
     let Some(Answer::Right(view)) = shown else { panic!("it is shown: {shown:?}") };
     assert_eq!(alone.ask(6, read(Query::AwaitRight { right: right.clone(), after: view.revision })), None);
 

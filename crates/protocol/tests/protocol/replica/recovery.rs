@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use protocol::client::{Consistency, Origin, Request, RequestBody, Response};
-use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist, SnapMeta};
-use protocol::effects::LocalInput;
-use protocol::image::{CHUNK_BYTES, ImageWork};
-use protocol::replica::{Config, Input, RecoveredIdentity, Remembered, Replica, Unrecoverable};
-use protocol::state::{
+use tenure_protocol::client::{Consistency, Origin, Request, RequestBody, Response};
+use tenure_protocol::durable::{
+    Ballot, ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist, SnapMeta,
+};
+use tenure_protocol::effects::LocalInput;
+use tenure_protocol::image::{CHUNK_BYTES, ImageWork};
+use tenure_protocol::replica::{Config, Input, RecoveredIdentity, Remembered, Replica, Unrecoverable};
+use tenure_protocol::types::{
+    Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, LogId, Nanos, NodeId, Seq, SessionId, TaskId, UnixTime,
+};
+use tenure_protocol::wire;
+use tenure_state::{
     Add, Answer, Claim, ClaimState, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand,
     Mode, Offer, Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash,
     TreeOperation,
 };
-use protocol::types::{
-    Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, LogId, Nanos, NodeId, Seq, SessionId, TaskId, UnixTime,
-};
-use protocol::wire;
 
 use super::{default_config, step_until_idle};
 

@@ -1,8 +1,8 @@
 //! Tests of the renewals and the repeated writes that a leader gets while its disk hangs.
 
-use protocol::master::WorkerRenewal;
-use protocol::message::Body;
-use protocol::types::ClusterTime;
+use tenure_protocol::master::WorkerRenewal;
+use tenure_protocol::message::Body;
+use tenure_protocol::types::ClusterTime;
 
 use super::fleet::{CLIENT, Fleet};
 use super::*;
@@ -162,7 +162,7 @@ fn a_write_that_does_not_fit_beside_the_renewals_follows_them_immediately() {
 fn v5_a_repeated_write_that_is_too_large_keeps_the_reason_for_its_refusal() {
     let (mut node, session) = with_session();
     for turn in 1..=2 {
-        let operation = Operation::Put(Put::new("huge", vec![7; 2 * protocol::wire::MAX_COMMAND]));
+        let operation = Operation::Put(Put::new("huge", vec![7; 2 * tenure_protocol::wire::MAX_COMMAND]));
         assert!(node.step(write(session, 2, turn, operation)).send.is_empty());
     }
     let responses = node.alone.step(Input::Persisted { seq: node.waiting.expect("an entry waits") });

@@ -1,9 +1,9 @@
 //! Tests of clusters that are restored from a backup.
 
-use protocol::durable::{ConfState, GENESIS, SnapMeta};
-use protocol::replica::{RecoveredIdentity, Remembered, SavedState, is_clock_unfit};
-use protocol::state::{Add, Answer, Command, CounterOperation, LEAP, Operation, State};
-use protocol::types::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
+use tenure_protocol::durable::{ConfState, GENESIS, SnapMeta};
+use tenure_protocol::replica::{RecoveredIdentity, Remembered, SavedState, is_clock_unfit};
+use tenure_protocol::types::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
+use tenure_state::{Add, Answer, Command, CounterOperation, LEAP, Operation, State};
 
 const YEAR: u64 = 365 * 24 * 3600 * 1000;
 const NOW: u64 = 56 * YEAR;

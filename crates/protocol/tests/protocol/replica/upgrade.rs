@@ -1,8 +1,8 @@
 //! Tests of upgrades, with replicas whose disks and links answer immediately.
 
-use protocol::replica::inspection::needed_version;
-use protocol::state::{Outside, Program, RosterChange, TaskDefinition};
-use protocol::wire;
+use tenure_protocol::replica::inspection::needed_version;
+use tenure_protocol::wire;
+use tenure_state::{Outside, Program, RosterChange, TaskDefinition};
 
 use super::fleet::{Fleet, HOUR};
 use super::*;

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
-use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage, Part};
-use protocol::message::Body;
-use protocol::profile::Profile;
-use protocol::replica::{Compaction, Config, Input, Replica, inspection};
-use protocol::state::{Answer, Command, MasterCommand, Operation, Query, Roster, RosterChange};
-use protocol::types::{ClusterId, Epoch, Incarnation, Nanos, NodeId, Seq, SessionId};
-use protocol::version::Version;
-use protocol::{founding, master};
+use tenure_protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
+use tenure_protocol::durable::Durable;
+use tenure_protocol::effects::{Effects, Event, LocalInput, OutgoingMessage, Part};
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::Profile;
+use tenure_protocol::replica::{Compaction, Config, Input, Replica, inspection};
+use tenure_protocol::types::{ClusterId, Epoch, Incarnation, Nanos, NodeId, Seq, SessionId};
+use tenure_protocol::version::Version;
+use tenure_protocol::{founding, master};
+use tenure_state::{Answer, Command, MasterCommand, Operation, Query, Roster, RosterChange};
 
 struct Town {
     now: Nanos,
@@ -267,7 +267,7 @@ fn d4_a_newcomer_joins_without_a_vote_and_is_served_through_the_master() {
     assert_eq!((status.part, status.leader), (Part::Outside, Some(NodeId(town.leader()))));
     assert!(status.cluster != ClusterId::NONE && status.master_fresh);
     assert_eq!(town.voters(), [1, 2, 3]);
-    let put = Operation::Put(protocol::state::Put::new("k", "v"));
+    let put = Operation::Put(tenure_state::Put::new("k", "v"));
     assert!(matches!(town.write(4, put), Answer::Written(_)));
     for consistency in [Consistency::Linearizable, Consistency::Stale] {
         let answer = town.ask(4, RequestBody::Read { query: Query::Get("k".into()), consistency });
@@ -348,7 +348,7 @@ fn f27_a_voter_whose_disk_hangs_is_replaced_like_a_silent_one() {
     let leader = town.leader();
     let victim = if leader == 3 { 2 } else { 3 };
     town.stuck.insert(victim);
-    let put = Operation::Put(protocol::state::Put::new("k", "v"));
+    let put = Operation::Put(tenure_state::Put::new("k", "v"));
     assert!(matches!(town.write(leader, put), Answer::Written(_)));
     let here = |town: &mut Town| match town.ask(leader, RequestBody::Read { query: Query::Roster, consistency: STALE })
     {
@@ -500,7 +500,7 @@ fn c2_no_voter_whose_vote_is_needed_goes_right_after_others_have_died() {
         others.drain(..(count as usize - 1) / 2).for_each(|node| town.kill(node));
         town.begin_to_ask(leader, removal);
         town.run(Duration::from_secs(3));
-        let put = |key: &str| Operation::Put(protocol::state::Put::new(key, "v"));
+        let put = |key: &str| Operation::Put(tenure_state::Put::new(key, "v"));
         assert!(matches!(town.write(leader, put("k")), Answer::Written(_)), "{count} voters");
         assert_eq!(town.voters().contains(&removed), is_needed, "{count} voters");
         // The removal can be revoked, and does no harm until then.
@@ -533,7 +533,7 @@ fn a_node_is_seated_when_it_votes_and_holds_what_was_committed() {
     let victim = if leader == 3 { 2 } else { 3 };
     town.kill(victim);
     for key in 0..200 {
-        let body = town.writing(leader, Operation::Put(protocol::state::Put::new(format!("k{key}"), "v")));
+        let body = town.writing(leader, Operation::Put(tenure_state::Put::new(format!("k{key}"), "v")));
         town.begin_to_ask(leader, body);
     }
     town.start(9, 7400 + victim, vec!["host1:7400".into()]);
@@ -553,7 +553,7 @@ fn a_node_is_seated_only_when_its_disk_holds_what_was_committed() {
     let mut town = Town::founded(3);
     let leader = town.leader();
     let victim = if leader == 3 { 2 } else { 3 };
-    let put = || Operation::Put(protocol::state::Put::new("k", "v"));
+    let put = || Operation::Put(tenure_state::Put::new("k", "v"));
     town.stuck.insert(victim);
     town.write(leader, put());
     // The node has to catch up, as after a restart.
@@ -633,7 +633,7 @@ fn c6_a_false_master_is_believed_by_nobody_who_is_led_and_elsewhere_only_while_i
 fn r22_a_log_without_room_refuses_clients_and_still_carries_what_keeps_nodes_alive() {
     let mut town = Town::founded(3);
     let leader = town.leader();
-    let put = |town: &mut Town| town.writing(leader, Operation::Put(protocol::state::Put::new("k", vec![7; 1 << 20])));
+    let put = |town: &mut Town| town.writing(leader, Operation::Put(tenure_state::Put::new("k", vec![7; 1 << 20])));
     put(&mut town);
     // From here on, no node answers the leader, and no time passes. So nothing is committed, and the leader keeps its
     // role.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use protocol::MessageId;
+use tenure_protocol::MessageId;
 
 use crate::actors::Call;
 use crate::error::Error;

@@ -17,11 +17,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::state::{ActorId, TurnEffect};
 pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
+use tenure_state::{ActorId, TurnEffect};
 
 use super::MethodCall;
 pub use super::invocation::Invocation;

@@ -4,10 +4,10 @@
 
 use std::fmt;
 
-use protocol::state::ActorFailure;
 use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use tenure_state::ActorFailure;
 
 use crate::actors::{ActorError, DurableActor, Turn};
 use crate::error::Error;

@@ -6,7 +6,7 @@ mod invocation;
 
 use std::time::Duration;
 
-use protocol::state::ActorId;
+use tenure_state::ActorId;
 
 pub use self::call::MethodCall;
 use self::expansion::{MessageRoute, NoAnswer, Outgoing};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
-use protocol::Fence;
-use protocol::state::{Condition, SetId};
 use serde::Serialize;
+use tenure_protocol::Fence;
+use tenure_state::{Condition, SetId};
 
 use crate::actors::host::HostSession;
 use crate::actors::sharded::Publisher;

@@ -7,10 +7,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use protocol::state::ActorFailure;
-use protocol::wire;
 use ractor::message::SerializedMessage;
 use ractor::{Message, RpcReplyPort};
+use tenure_protocol::wire;
+use tenure_state::ActorFailure;
 
 use crate::error::Error;
 

@@ -15,9 +15,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use protocol::hosting::HostInput;
-use protocol::state::SetPurpose;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
+use tenure_protocol::hosting::HostInput;
+use tenure_state::SetPurpose;
 
 use super::ActorCx;
 use super::family::KillDescendantsOnDrop;
@@ -47,7 +47,7 @@ pub(in crate::actors) fn make<A: Actor>(
     // Calls through the context's client count as nested in the call that this instance is handling.
     let cx = cx.with_depth(life.depth.clone());
     let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(cx.clone())))
-        .map_err(|panic| format!("its closure panicked: {}", actors::panic_message(&*panic)))?;
+        .map_err(|panic| format!("its closure panicked: {}", tenure_actors::panic_message(&*panic)))?;
     Ok((GuardedActor { actor, member: member.clone(), cx, life }, arguments))
 }
 
@@ -107,8 +107,8 @@ impl<A> GuardedActor<A> {
         let caught = run_under(session.pauses(), check, lost, callback).await.inspect_err(|_| self.close_intake())?;
 
         // The callback has ended. A panic counts as an error, and an error ends the instance.
-        let outcome =
-            caught.unwrap_or_else(|panic| Err(format!("it panicked: {}", actors::panic_message(&*panic)).into()));
+        let outcome = caught
+            .unwrap_or_else(|panic| Err(format!("it panicked: {}", tenure_actors::panic_message(&*panic)).into()));
         outcome.inspect_err(|why| {
             // The host of sharded actors logs the failure, and limits the lines for a start that keeps failing.
             if kind.purpose == SetPurpose::Singleton {

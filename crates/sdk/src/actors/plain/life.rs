@@ -19,9 +19,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::MessageOutcome;
-use protocol::state::ActorFailure;
 use ractor::ActorCell;
+use tenure_protocol::sharding::MessageOutcome;
+use tenure_state::ActorFailure;
 use tokio::sync::{Notify, oneshot};
 
 use super::message_in_flight::{MailboxMarker, MessageInFlight};
@@ -42,7 +42,7 @@ pub(in crate::actors) struct ActorLifecycle {
     pub(super) failure: tokio::sync::Mutex<Option<String>>,
     /// True if the instance has stopped gracefully, which means that `post_stop` has succeeded.
     pub(super) has_stopped_in_order: AtomicBool,
-    /// The [depth](protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
+    /// The [depth](tenure_protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
     /// batch are nested. A call from outside an actor has depth zero.
     pub(super) depth: Arc<AtomicU8>,
     intake: Mutex<Intake>,

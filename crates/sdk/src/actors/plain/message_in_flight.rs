@@ -15,8 +15,8 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use protocol::sharding::MessageOutcome;
 use ractor::{ActorCell, ActorStatus, Message};
+use tenure_protocol::sharding::MessageOutcome;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::envelope;

@@ -3,9 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use actors::router::{Deliveries, Port, RouterDelivery};
-use protocol::Nanos;
-use protocol::sharding::{SenderInput, ShardFrame};
+use tenure_actors::router::{Deliveries, Port, RouterDelivery};
+use tenure_protocol::Nanos;
+use tenure_protocol::sharding::{SenderInput, ShardFrame};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -51,7 +51,7 @@ pub(super) async fn receive(
             RouterDelivery::Disconnected(node) => Some(SenderInput::Disconnected(node)),
         }));
         if let Some(next) = next.filter(|next| deadline != Some(*next)) {
-            timer.set(tokio::time::sleep(next.since(actors::now())));
+            timer.set(tokio::time::sleep(next.since(tenure_actors::now())));
         }
         deadline = next;
     }

@@ -14,10 +14,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::sharding::{DeliveryFailure, MESSAGE_MAX};
-use protocol::state::bounds::MAX_KEY;
 use ractor::{ActorRef, Message, RpcReplyPort};
 use serde::de::DeserializeOwned;
+use tenure_protocol::sharding::{DeliveryFailure, MESSAGE_MAX};
+use tenure_state::bounds::MAX_KEY;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -258,7 +258,7 @@ impl<M> std::fmt::Debug for ShardedActors<M> {
     }
 }
 
-/// Returns the [depth](protocol::sharding::Callers::depth) of a call that the current Tokio task makes, if that task is
+/// Returns the [depth](tenure_protocol::sharding::Callers::depth) of a call that the current Tokio task makes, if that task is
 /// running a callback of an actor, such as its message handler.
 fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())

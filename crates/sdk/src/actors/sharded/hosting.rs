@@ -23,20 +23,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::router::{Deliveries, Port, RouterDelivery};
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use protocol::client::{CallWork, Consistency};
-use protocol::sharding::{
+use ractor::{Actor, ActorId};
+use tenure_actors::router::{Deliveries, Port, RouterDelivery};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::sharding::{
     DeliveryFailure, Endpoint, HostSettings, InstanceEnd, MessageOutcome, Passed, Request, ShardFrame, ShardHost,
     ShardHostInput, ShardHostOrder,
 };
-use protocol::state::{Holding, Query, ShardAction, ShardQuery};
-use protocol::version::Version;
-use protocol::{Fence, Revision};
-use ractor::{Actor, ActorId};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Fence, Revision};
+use tenure_state::{Holding, Query, ShardAction, ShardQuery};
 use tokio::sync::oneshot;
 use tokio::task::coop::{consume_budget, unconstrained};
 
@@ -104,7 +104,7 @@ async fn serve(member: HostSession, code: Arc<dyn ErasedActor>, settings: HostSe
     let Some(router) = member.client.backend().router() else { return super::no_links() };
     // Senders address this host by the id of its session.
     let (port, deliveries) = router.open(member.session.id().0);
-    let (host, reporter) = (ShardHost::new(settings, actors::now()), TroubleReporter::new(&member));
+    let (host, reporter) = (ShardHost::new(settings, tenure_actors::now()), TroubleReporter::new(&member));
     let (instances, calls, ready, published, pending, requests) = Default::default();
     let driver =
         ShardHostDriver { member, code, host, port, reporter, instances, calls, ready, published, pending, requests };
@@ -169,7 +169,7 @@ impl ShardHostDriver {
             let next = self.host.next_deadline();
             // The timer is set again only if it has fired or the deadline has changed.
             if deadline.replace(next) != Some(next) {
-                timer.set(tokio::time::sleep(next.since(actors::now())));
+                timer.set(tokio::time::sleep(next.since(tenure_actors::now())));
             }
             // Events use none of the task's budget, so a stream of them would otherwise keep the thread for itself.
             consume_budget().await;
@@ -293,7 +293,7 @@ impl ShardHostDriver {
     }
 
     fn step(&mut self, input: ShardHostInput) {
-        self.host.step(actors::now(), input);
+        self.host.step(tenure_actors::now(), input);
     }
 
     fn carry_out_orders(&mut self) {

@@ -23,9 +23,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::sharding::{DeliveryFailure, InstanceEnd, MESSAGE_MAX, Message, MessageOutcome};
-use protocol::state::ActorFailure;
 use ractor::{Actor, ActorCell};
+use tenure_protocol::sharding::{DeliveryFailure, InstanceEnd, MESSAGE_MAX, Message, MessageOutcome};
+use tenure_state::ActorFailure;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Sharded actors: ordinary ractor actors, one for each key, spread over the nodes that host their kind.
 //!
-//! `protocol::sharding` makes the decisions, in two state machines: the host and the sender. The modules here drive
+//! `tenure_protocol::sharding` makes the decisions, in two state machines: the host and the sender. The modules here drive
 //! them.
 //!
 //! * On a node that runs actors, `hosting` drives the host. `instance` is one running actor, and `trouble` reports
@@ -29,8 +29,8 @@ pub(super) use endpoint::no_links;
 pub use handle::ShardedActors;
 pub(crate) use handle::ShardedKinds;
 pub use hosting::hosted;
-pub use protocol::sharding::Next;
 pub(super) use publisher::Publisher;
 pub use shutdown::{finish_work, flush_all, hurry_after, serve_leaving_nodes, warn_of_rest};
 pub use spec::Sharded;
 pub use subscription::Subscription;
+pub use tenure_protocol::sharding::Next;

@@ -18,17 +18,17 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::Throttle;
-use actors::router::{Deliveries, Port};
 use bytes::Bytes;
 use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
-use protocol::Nanos;
-use protocol::sharding::{
+use tenure_actors::Throttle;
+use tenure_actors::router::{Deliveries, Port};
+use tenure_protocol::Nanos;
+use tenure_protocol::sharding::{
     CAST_TIMEOUT, DeliveryFailure, MessageToSend, SenderInput, SenderOrder, ShardFrame, ShardPlacement, ShardSender,
 };
-use protocol::state::{ActorFailure, KindSettings, SetId};
-use protocol::version::Version;
+use tenure_protocol::version::Version;
+use tenure_state::{ActorFailure, KindSettings, SetId};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
@@ -179,7 +179,7 @@ impl OutgoingMessages {
         let (caller, call_depth) = call.unzip();
         let deadline_before = state.sender.next_deadline();
         let submission = MessageToSend { body, call_depth, timeout: timeout.min(WAIT_MAX) };
-        let id = state.sender.submit(actors::now(), key, submission, &mut orders);
+        let id = state.sender.submit(tenure_actors::now(), key, submission, &mut orders);
         if state.sender.next_deadline() != deadline_before {
             self.deadline_changed.notify_one();
         }
@@ -314,7 +314,7 @@ impl OutgoingMessages {
 
     /// Passes inputs to the sender, and returns its next deadline.
     fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<Nanos> {
-        let (mut state, mut orders, now) = (self.state.lock(), Vec::new(), actors::now());
+        let (mut state, mut orders, now) = (self.state.lock(), Vec::new(), tenure_actors::now());
         for input in inputs {
             if matches!(input, SenderInput::Tick) {
                 state.cancel_closed_ports(now, &mut orders);

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::sharding::{Endpoint, ShardPlacement};
-use protocol::state::{Query, SetId, ShardQuery, ShardSet};
-use protocol::version::Version;
-use protocol::{Revision, SessionId};
+use tenure_protocol::sharding::{Endpoint, ShardPlacement};
+use tenure_protocol::version::Version;
+use tenure_protocol::{Revision, SessionId};
+use tenure_state::{Query, SetId, ShardQuery, ShardSet};
 
 use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
@@ -87,7 +87,7 @@ impl PlacementInputs {
 
 /// Waits until another cluster responds at the same addresses. That can happen without a change of the set's revision,
 /// so the wait for such a change would miss it.
-async fn until_replaced(client: &Client, cluster: Option<protocol::ClusterId>) {
+async fn until_replaced(client: &Client, cluster: Option<tenure_protocol::ClusterId>) {
     if cluster.is_none() {
         return std::future::pending().await;
     }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::{MESSAGE_MAX, ShardHostInput};
 use serde::Serialize;
+use tenure_protocol::sharding::{MESSAGE_MAX, ShardHostInput};
 use tokio::sync::Notify;
 
 use crate::actors::durable::encode;

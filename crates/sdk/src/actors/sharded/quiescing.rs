@@ -14,8 +14,8 @@
 
 use std::time::Duration;
 
-use protocol::NodeId;
-use protocol::sharding::ShardHostInput;
+use tenure_protocol::NodeId;
+use tenure_protocol::sharding::ShardHostInput;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

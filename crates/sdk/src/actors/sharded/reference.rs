@@ -27,8 +27,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::sharding::MESSAGE_MAX;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, Message};
+use tenure_protocol::sharding::MESSAGE_MAX;
 use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 

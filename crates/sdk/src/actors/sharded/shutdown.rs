@@ -12,9 +12,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::NodeRuntime;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
+use tenure_actors::NodeRuntime;
 
 use super::handle::ShardedKind;
 use crate::actors::host::ActorHosts;

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use protocol::sharding::HostSettings;
-use protocol::state::{SetId, SetPurpose};
+use tenure_protocol::sharding::HostSettings;
+use tenure_state::{SetId, SetPurpose};
 
 use crate::actors::plain::STOP_TIMEOUT;
 

@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use actors::router::{Deliveries, Port};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::Nanos;
-use protocol::sharding::{
+use tenure_actors::router::{Deliveries, Port};
+use tenure_protocol::Nanos;
+use tenure_protocol::sharding::{
     DeliveryFailure, Next, SenderInput, ShardFrame, SubscriberId, SubscriberOrder, Subscriptions,
 };
-use protocol::state::SetId;
+use tenure_state::SetId;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -73,7 +73,7 @@ impl Subscribers {
     /// Begins a subscription.
     pub(super) fn add(self: Arc<Self>, key: Arc<str>, depth: u8) -> Subscriber {
         let id = self.change(|state, orders| {
-            let id = state.subscriptions.subscribe(actors::now(), &key, depth, orders);
+            let id = state.subscriptions.subscribe(tenure_actors::now(), &key, depth, orders);
             state.progress.insert(id, Progress::default());
             id
         });
@@ -83,7 +83,7 @@ impl Subscribers {
     /// Passes inputs to the state machine, and returns its next deadline.
     fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<Nanos> {
         self.change(|state, orders| {
-            let now = actors::now();
+            let now = tenure_actors::now();
             inputs.into_iter().for_each(|input| state.subscriptions.step(now, input, orders));
             state.subscriptions.next_deadline()
         })
@@ -166,7 +166,7 @@ impl Drop for Subscriber {
     fn drop(&mut self) {
         // The waker is dropped outside the lock, because it may own a future with another subscriber.
         let _progress = self.all.change(|state, orders| {
-            state.subscriptions.unsubscribe(actors::now(), &self.key, self.id, orders);
+            state.subscriptions.unsubscribe(tenure_actors::now(), &self.key, self.id, orders);
             state.progress.remove(&self.id)
         });
     }

@@ -7,9 +7,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
-use protocol::sharding::{DeliveryFailure, Next};
-use protocol::version::Version;
 use serde::de::DeserializeOwned;
+use tenure_protocol::sharding::{DeliveryFailure, Next};
+use tenure_protocol::version::Version;
 use tokio::time::Instant;
 
 use super::endpoint::links_ended;

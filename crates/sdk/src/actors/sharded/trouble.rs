@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::Throttle;
-use api::text::truncated;
 use metrics::{Counter, Gauge};
-use protocol::sharding::Trouble;
-use protocol::state::{ActorAction, ActorFailure, ActorOperation, Operation};
+use tenure_actors::Throttle;
+use tenure_api::text::truncated;
+use tenure_protocol::sharding::Trouble;
+use tenure_state::{ActorAction, ActorFailure, ActorOperation, Operation};
 
 use crate::actors::host::{HostFutures, HostSession};
 use crate::client::ClientInternals as _;
@@ -86,7 +86,7 @@ impl TroubleReporter {
             ?key,
             omitted_lines,
             "a sharded actor {}",
-            api::escaping::line(event)
+            tenure_api::escaping::line(event)
         );
     }
 

@@ -2,9 +2,9 @@
 //! signals a failure only by dropping the reply port.
 
 use futures_util::FutureExt as _;
-use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_KEEP};
-use protocol::state::{ActorFailure, ActorId, NewMessage, Sent};
 use ractor::{Message, RpcReplyPort};
+use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_KEEP};
+use tenure_state::{ActorFailure, ActorId, NewMessage, Sent};
 use tokio::sync::oneshot;
 
 use super::Singleton;

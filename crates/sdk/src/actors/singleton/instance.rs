@@ -27,13 +27,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallWork, Consistency};
-use protocol::hosting::HostInput;
-use protocol::state::{
+use ractor::{Actor, ActorCell, ActorRef, ActorStatus, Message};
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::hosting::HostInput;
+use tenure_protocol::{Fence, MessageId};
+use tenure_state::{
     ActorFailure, ActorId, ActorMessage, ActorQuery, MessageBatch, Query, ReplyState, ShardAction, TurnResult,
 };
-use protocol::{Fence, MessageId};
-use ractor::{Actor, ActorCell, ActorRef, ActorStatus, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};

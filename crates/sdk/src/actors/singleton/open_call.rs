@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::MessageId;
+use tenure_protocol::MessageId;
 
 use crate::actors::call::ActorRequests;
 use crate::error::Error;

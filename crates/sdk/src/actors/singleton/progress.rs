@@ -13,8 +13,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use protocol::Fence;
-use protocol::state::{ActorAction, ActorOperation, FAILED_START_KEEP, Operation};
+use tenure_protocol::Fence;
+use tenure_state::{ActorAction, ActorOperation, FAILED_START_KEEP, Operation};
 
 use crate::actors::host::HostSession;
 use crate::actors::plain::STOP_TIMEOUT;

@@ -15,10 +15,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
-use protocol::state::{ActorId, NewMessage, Query, Sent, SetId, SetLine, SetRange, ShardQuery};
-use protocol::{MessageId, Revision};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, Message};
+use tenure_protocol::{MessageId, Revision};
+use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES};
+use tenure_state::{ActorId, NewMessage, Query, Sent, SetId, SetLine, SetRange, ShardQuery};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use protocol::Fence;
+use tenure_protocol::Fence;
 
 use super::Error;
 use super::paths::{failed, sync_parent_directory};

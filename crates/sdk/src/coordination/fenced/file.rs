@@ -12,8 +12,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::{Draft, PRIVATE, USUAL, copy_access, directory_of};
-use protocol::Fence;
+use tenure_platform::files::{Draft, PRIVATE, USUAL, copy_access, directory_of};
+use tenure_protocol::Fence;
 
 use super::Error;
 use super::fence_file::{self, FenceFile};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;
 
 use parking_lot::Mutex;
-use protocol::Fence;
+use tenure_protocol::Fence;
 
 use super::Error;
 

@@ -38,11 +38,11 @@ mod sql;
 use std::io;
 use std::path::PathBuf;
 
-use api::diagnostic::{Code, Diagnostic};
 pub use file::File;
 pub use gate::{Gate, HEADER, parse_header};
-use protocol::Fence;
 pub use sql::{Dialect, Sql};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::Fence;
 
 /// The reason why a protected resource rejected a write.
 ///

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use platform::files::{directory_of, sync_directory};
+use tenure_platform::files::{directory_of, sync_directory};
 
 use super::Error;
 

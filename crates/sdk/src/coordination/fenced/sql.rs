@@ -1,6 +1,6 @@
 //! The check of fencing tokens in SQL: one table, and one statement that runs in the same transaction as the write.
 
-use protocol::Fence;
+use tenure_protocol::Fence;
 
 /// The SQL dialect, which determines the syntax of parameters.
 ///

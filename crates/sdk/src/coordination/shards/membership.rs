@@ -20,12 +20,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::Fence;
-use protocol::backoff::Backoff;
-use protocol::client::{CallWork, Consistency};
-use protocol::hosting::{GrantEvent, Grants};
-use protocol::state::bounds::MAX_SHARDS;
-use protocol::state::{Holding, Operation, Query, SetId, ShardAction, ShardOperation, ShardQuery};
+use tenure_protocol::Fence;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_protocol::hosting::{GrantEvent, Grants};
+use tenure_state::bounds::MAX_SHARDS;
+use tenure_state::{Holding, Operation, Query, SetId, ShardAction, ShardOperation, ShardQuery};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
-use protocol::Revision;
-use protocol::state::{
+use tenure_protocol::Revision;
+use tenure_state::{
     Operation, Query, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardOperation, ShardQuery, ShardSet, shard_of,
 };
 

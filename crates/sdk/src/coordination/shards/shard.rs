@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::Fence;
-use protocol::state::{Condition, SetId, ShardGrant};
+use tenure_protocol::Fence;
+use tenure_state::{Condition, SetId, ShardGrant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -23,7 +23,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::escaping;
+use tenure_api::escaping;
 
 use super::SentName;
 use crate::handler::outputs::FILE_MAX;

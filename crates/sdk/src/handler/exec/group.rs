@@ -18,8 +18,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, future};
-use platform::Linger;
-use protocol::worker::LAST_WORDS;
+use tenure_platform::Linger;
+use tenure_protocol::worker::LAST_WORDS;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};

@@ -27,17 +27,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::store::spare;
-use api::types::{Encoding, Step, TaskProgress, given};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use platform::LaunchCommand;
-use protocol::TaskId;
-use protocol::state::Calendar;
 use serde::Deserialize;
+use tenure_actors::store::spare;
+use tenure_api::types::{Encoding, Step, TaskProgress, given};
+use tenure_platform::LaunchCommand;
+use tenure_protocol::TaskId;
+use tenure_state::Calendar;
 
 use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
@@ -99,7 +99,7 @@ impl ExecHandler {
     #[must_use]
     pub fn on_node(self, name: &str) -> Self {
         if !name.is_empty() {
-            self.runner.node.get_or_init(|| api::escaping::line(name).to_string());
+            self.runner.node.get_or_init(|| tenure_api::escaping::line(name).to_string());
         }
         self
     }
@@ -255,7 +255,7 @@ impl ReportFiles {
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
     /// restart.
     pub(super) fn create(data: Option<&Path>) -> io::Result<Self> {
-        platform::conditions::delay_command_files();
+        tenure_platform::conditions::delay_command_files();
         let mut builder = tempfile::Builder::new();
         builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
         let directory = match data.map(|data| data.join(spare::REPORTS)) {
@@ -382,7 +382,7 @@ pub(super) fn written(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > EFFECTS_MAX {
         return Err(io::Error::other(format!("it has more than {EFFECTS_MAX} bytes")));
     }
-    String::from_utf8(api::parse::lines_of_file(&bytes).into_owned()).map_err(io::Error::other)
+    String::from_utf8(tenure_api::parse::lines_of_file(&bytes).into_owned()).map_err(io::Error::other)
 }
 
 /// Opens the file that is at this path now. It need not be the original one, because commands replace files by
@@ -443,7 +443,7 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::TaskEffect;
+    use tenure_state::TaskEffect;
     use tokio_util::sync::CancellationToken;
 
     use super::*;

@@ -25,8 +25,8 @@ use std::sync::Arc;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::{Abort, InnerSession, Launch, LaunchCommand, ProcessMark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
+use tenure_platform::{Abort, InnerSession, Launch, LaunchCommand, ProcessMark, ProcessSession};
 use tokio::net::unix::pipe::Receiver;
 
 use crate::handler::janitor::{Janitor, NotedMark};
@@ -77,7 +77,7 @@ impl GroupLeader {
         launch.abort = abort;
         let mark = has_resources.then(|| NotedMark::new(janitor.clone()));
         launch.mark = mark.as_ref().map(|noted| noted.mark);
-        let id = platform::system().spawn(launch)?;
+        let id = tenure_platform::system().spawn(launch)?;
         match WatchedProcess::numbered(id.as_raw()) {
             Ok(process) => {
                 let (process, inner) = (Arc::new(process), Mutex::default());

@@ -88,7 +88,7 @@ use super::word;
 /// # drop(task);
 /// # Ok(()) }
 /// ```
-pub const KIND: &str = protocol::access::EXEC;
+pub const KIND: &str = tenure_protocol::access::EXEC;
 
 /// The payload of an `exec` task: the command to run.
 ///
@@ -155,11 +155,11 @@ mod tests {
     use std::os::unix::ffi::OsStringExt as _;
     use std::time::Duration;
 
-    use protocol::master::Grant;
-    use protocol::state::Delivery;
-    use protocol::worker::RunOrder;
-    use protocol::{Attempt, Epoch, Fence, SessionId, TaskId};
     use serde_json::json;
+    use tenure_protocol::master::Grant;
+    use tenure_protocol::worker::RunOrder;
+    use tenure_protocol::{Attempt, Epoch, Fence, SessionId, TaskId};
+    use tenure_state::Delivery;
     use tokio_util::sync::CancellationToken;
 
     use super::*;

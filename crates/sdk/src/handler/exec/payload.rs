@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
-use api::types::from_base64;
 use serde::{Deserialize, Serialize};
+use tenure_api::types::from_base64;
 
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;

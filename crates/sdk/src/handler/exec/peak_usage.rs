@@ -4,7 +4,7 @@
 //! at intervals, and `watch` returns when they exceed the limit, so that the caller can kill them. The *leader* is the
 //! command's first process, which leads its Unix session. A *mark* is a number that all its descendants inherit.
 //!
-//! `watch` asks a `Pacer` for a turn, and the pacer runs `sampled` on another thread. Where `platform::is_portable` is
+//! `watch` asks a `Pacer` for a turn, and the pacer runs `sampled` on another thread. Where `tenure_platform::is_portable` is
 //! true, as on macOS, no samples are taken.
 //!
 //! # Invariants
@@ -19,8 +19,8 @@ use std::time::{Duration, SystemTime};
 
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use platform::{ProcessMark, system};
-use protocol::state::Resources;
+use tenure_platform::{ProcessMark, system};
+use tenure_state::Resources;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -50,13 +50,13 @@ impl PeakUsage {
 
     /// Returns true if the command has a limit that this system cannot enforce.
     pub(super) fn ignores_limit(&self) -> bool {
-        self.limit.is_some() && platform::is_portable()
+        self.limit.is_some() && tenure_platform::is_portable()
     }
 
     /// Samples the Unix session of a command until it exceeds the limit. `mark` also finds processes that have left
     /// that session. Cancellation safe.
     pub(super) async fn watch(&mut self, leader: Pid, mark: Option<ProcessMark>, log: &AttemptLog) {
-        if platform::is_portable() {
+        if tenure_platform::is_portable() {
             return std::future::pending().await;
         }
         let pacer = if self.limit.is_some() { &LIMITED_PACER } else { &UNLIMITED_PACER };

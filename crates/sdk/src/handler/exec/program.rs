@@ -11,10 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::types::{CompleteAttempt, FailAttempt, PolledTask, Step, TaskProgress, decoded, encoded};
 use bytes::Bytes;
-use protocol::{Attempt, TaskId};
 use serde_json::Value;
+use tenure_api::types::{CompleteAttempt, FailAttempt, PolledTask, Step, TaskProgress, decoded, encoded};
+use tenure_protocol::{Attempt, TaskId};
 
 use super::group::Io;
 use super::handler::{ExecHandler, ReportFiles};
@@ -91,7 +91,7 @@ impl Program {
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
         // An external worker has no data directory and no HTTP server, which is what the `None` arguments stand for.
         // `true` tells the handler that this process is the `tenure` binary.
-        let logs = TaskLogs::start(None, LogLimits::default(), actors::Fatal::default())?;
+        let logs = TaskLogs::start(None, LogLimits::default(), tenure_actors::Fatal::default())?;
         Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None, nodes: String::new() })
     }
 

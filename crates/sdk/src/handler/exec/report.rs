@@ -1,9 +1,9 @@
 //! The output of an `exec` task, and its form in JSON.
 
-use api::types::{Encoded, Encoding, coded, decoded, encoded};
 use bytes::Bytes;
-use protocol::text::plain;
 use serde::{Deserialize, Serialize};
+use tenure_api::types::{Encoded, Encoding, coded, decoded, encoded};
+use tenure_protocol::text::plain;
 
 use super::{Cut, Usage};
 use crate::handler::outputs::OutputFiles;
@@ -104,7 +104,7 @@ struct WithFiles<'a> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::MAX_VALUE;
+    use tenure_protocol::wire::MAX_VALUE;
 
     use super::*;
     use crate::handler::exec::tests::{run, shell};

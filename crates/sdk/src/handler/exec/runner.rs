@@ -26,11 +26,11 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use api::escaping;
 use nix::errno::Errno;
 use parking_lot::Mutex;
-use platform::{Abort, LaunchCommand};
-use protocol::state::FailureCause;
+use tenure_api::escaping;
+use tenure_platform::{Abort, LaunchCommand};
+use tenure_state::FailureCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -237,7 +237,7 @@ impl CommandRunner {
 
     /// Returns the janitor. Starts one if there is none yet, or if the last one was killed.
     fn janitor(&self) -> Option<Arc<Janitor>> {
-        let start = || match platform::system().own_program().and_then(|program| Janitor::start(&program)) {
+        let start = || match tenure_platform::system().own_program().and_then(|program| Janitor::start(&program)) {
             Ok(janitor) => Some(Arc::new(janitor)),
             Err(error) => {
                 tracing::warn!(%error, "if this node is killed, processes started by its commands may keep running");

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use platform::LaunchCommand;
+use tenure_platform::LaunchCommand;
 
 use crate::handler::{allocation, gpus};
 

@@ -23,12 +23,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::store::spare;
-use api::types::{Step, StepKind};
-use protocol::sorting::OrderBy as _;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use tenure_actors::store::spare;
+use tenure_api::types::{Step, StepKind};
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::handler::{open, written};
 use super::waiting;

@@ -8,7 +8,7 @@
 
 use std::io;
 
-use protocol::wire::MAX_VALUE;
+use tenure_protocol::wire::MAX_VALUE;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
 

@@ -36,7 +36,7 @@ impl TargetFiles {
     pub fn remove_changed(&self) -> Vec<String> {
         let changed = self.0.iter().filter(|(path, before)| fresh_stamp(path).is_some_and(|now| Some(now) != *before));
         let remove = |(path, _): &(PathBuf, _)| {
-            let name = api::escaping::line(&path.to_string_lossy()).to_string();
+            let name = tenure_api::escaping::line(&path.to_string_lossy()).to_string();
             match fs::remove_file(path) {
                 Ok(()) => format!("removed `{name}`, because the command was interrupted"),
                 Err(error) => format!("`{name}` may be incomplete, but cannot be removed: {error}"),

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use api::tasks::parent;
-use api::trace_context::Span;
-use api::types::{PolledTask, PreviousAttempt};
-use platform::LaunchCommand;
 use serde_json::{Value, json};
+use tenure_api::tasks::parent;
+use tenure_api::trace_context::Span;
+use tenure_api::types::{PolledTask, PreviousAttempt};
+use tenure_platform::LaunchCommand;
 
 use super::{ExecPayload, STEP_PREFIX, runtimes};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};

@@ -10,8 +10,8 @@
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
 
-use protocol::TaskId;
 use tempfile::NamedTempFile;
+use tenure_protocol::TaskId;
 
 use super::handler::open;
 

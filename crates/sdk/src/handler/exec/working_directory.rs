@@ -14,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access};
-use platform::LaunchCommand;
+use tenure_platform::LaunchCommand;
 
 use super::targets::OpenTargets;
 use super::{ExecPayload, TargetFiles};
@@ -101,7 +101,7 @@ impl NodeDirectories {
             "no node that was tried runs as the user `{name}` ({node} has the user id {own}); start a node as that \
              user, or name the nodes' user in the crontab"
         ))
-        .because(protocol::state::FailureCause::NotStarted)
+        .because(tenure_state::FailureCause::NotStarted)
         .declining(false))
     }
 
@@ -118,7 +118,7 @@ impl NodeDirectories {
         TaskError::retry(format!(
             "the {what} `{path}` cannot be used on any node that was tried ({node}: {why}); {hint}"
         ))
-        .because(protocol::state::FailureCause::NoDirectory)
+        .because(tenure_state::FailureCause::NoDirectory)
         .declining(false)
     }
 

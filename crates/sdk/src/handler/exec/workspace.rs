@@ -22,12 +22,12 @@ use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Weak};
 
-use api::escaping;
-use api::tasks::uploads;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::state::AttemptReport;
-use protocol::text::hex;
+use tenure_api::escaping;
+use tenure_api::tasks::uploads;
+use tenure_protocol::text::hex;
+use tenure_state::AttemptReport;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 

@@ -19,9 +19,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::text::abridged;
-use protocol::wire::MAX_VALUE;
 use serde_json::{Map, Value, json};
+use tenure_protocol::text::abridged;
+use tenure_protocol::wire::MAX_VALUE;
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
 use super::{Cut, ExecPayload, Report, Usage};

@@ -9,7 +9,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use protocol::sorting::OrderBy as _;
+use tenure_protocol::sorting::OrderBy as _;
 
 use super::OutputDir;
 use super::dirs::OutputDirs;

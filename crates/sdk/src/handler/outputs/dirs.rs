@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
 
-use actors::store::spare::{DRAFT_PREFIX, Worth};
 use parking_lot::Mutex;
-use platform::files::sync_directory;
-use protocol::files::{FileId, OutputDir};
 use tempfile::NamedTempFile;
+use tenure_actors::store::spare::{DRAFT_PREFIX, Worth};
+use tenure_platform::files::sync_directory;
+use tenure_protocol::files::{FileId, OutputDir};
 
 use super::temporary::TemporaryDirectory;
 
@@ -103,7 +103,7 @@ impl OutputDirs {
             }
         }
         let directory = self.dir_path(dir)?;
-        match actors::store::create_private_directory(&directory) {
+        match tenure_actors::store::create_private_directory(&directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             _ => Ok(directory),
         }

@@ -12,10 +12,10 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
-use protocol::NodeId;
-use protocol::files::{FileId, FileRef};
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
+use tenure_protocol::NodeId;
+use tenure_protocol::files::{FileId, FileRef};
 
 use super::bounds::disk_space;
 
@@ -104,7 +104,7 @@ impl IncomingTransfers {
     /// Starts to write new bytes to the disk, and syncs after every [`SYNC_EVERY`] bytes. One count covers all
     /// transfers, because the sync of one file also waits behind the bytes of the others.
     fn throttle(&mut self, file: &File, bytes: u64) -> io::Result<()> {
-        platform::system().drop_cache(file);
+        tenure_platform::system().drop_cache(file);
         self.unsynced += disk_space(bytes);
         if self.unsynced >= SYNC_EVERY {
             let begin = Instant::now();

@@ -18,18 +18,18 @@ mod spool;
 mod store;
 mod temporary;
 
-pub use actors::links::cluster::{OutputStream, StoredAnswer, StoredQuestion};
 pub use dirs::LocalFile;
-pub use protocol::files::OutputDir;
-use protocol::files::{FileId, FileRef};
-use protocol::text::{from_hex, hex};
-use protocol::{Attempt, NodeId, TaskId};
 pub(crate) use scratch::ScratchDirectory;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 pub(crate) use spool::OutputSpool;
 pub use store::{OutputStore, log_part};
 pub(crate) use temporary::TemporaryDirectory;
+pub use tenure_actors::links::cluster::{OutputStream, StoredAnswer, StoredQuestion};
+pub use tenure_protocol::files::OutputDir;
+use tenure_protocol::files::{FileId, FileRef};
+use tenure_protocol::text::{from_hex, hex};
+use tenure_protocol::{Attempt, NodeId, TaskId};
 
 /// The fields of a command's result that name its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

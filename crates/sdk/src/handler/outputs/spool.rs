@@ -10,10 +10,10 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::sync::Arc;
 
-use protocol::files::FileId;
-use protocol::text::hex;
-use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::files::FileId;
+use tenure_protocol::text::hex;
+use tenure_protocol::{Attempt, NodeId};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{FILE_MAX, OutputFile, OutputStore, OutputStream};
@@ -126,7 +126,7 @@ impl PartialFile {
         } else if old_len / SYNC_EVERY < self.bytes / SYNC_EVERY {
             // The length has just passed a multiple of `SYNC_EVERY`.
             file.sync_data()?;
-            platform::system().drop_cache(file);
+            tenure_platform::system().drop_cache(file);
         }
         Ok(())
     }
@@ -167,7 +167,7 @@ const SYNC_EVERY: u64 = 8 << 20;
 
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
+    use tenure_protocol::TaskId;
 
     use super::*;
 

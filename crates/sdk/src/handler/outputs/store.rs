@@ -30,12 +30,12 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::store::spare::{self, Worth};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::files::{FileId, FileKind, FileRef, Intent};
-use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};
+use tenure_actors::store::spare::{self, Worth};
+use tenure_protocol::files::{FileId, FileKind, FileRef, Intent};
+use tenure_protocol::{Attempt, NodeId};
 use tokio::sync::Notify;
 
 use super::bounds::{CopyBound, LogBound};

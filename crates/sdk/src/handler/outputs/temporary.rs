@@ -11,8 +11,8 @@ use std::{env, io};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
-use protocol::text::hex;
 use sha2::{Digest as _, Sha256};
+use tenure_protocol::text::hex;
 
 use super::scratch::{self, ScratchDirectory};
 
@@ -33,7 +33,7 @@ impl TemporaryDirectory {
     /// Logs a warning if the directory takes memory instead of disk space.
     pub(super) fn warn_if_in_memory(&self) {
         let Ok(path) = self.path().canonicalize() else { return };
-        if matches!(platform::system().file_system(&path).as_deref(), Some("tmpfs" | "ramfs")) {
+        if matches!(tenure_platform::system().file_system(&path).as_deref(), Some("tmpfs" | "ramfs")) {
             tracing::warn!("task outputs in {} are kept in memory; set TMPDIR to a directory on disk", path.display());
         }
     }
@@ -85,7 +85,7 @@ fn parents() -> (PathBuf, Option<PathBuf>) {
 
 /// Returns the name prefix of this machine's directories.
 fn machine_prefix() -> String {
-    let mut hash = Sha256::new_with_prefix(platform::host_name().unwrap_or_default());
+    let mut hash = Sha256::new_with_prefix(tenure_platform::host_name().unwrap_or_default());
     hash.update(fs::read("/etc/machine-id").unwrap_or_default());
     format!("tenure-outputs-{}-", &hex(&hash.finalize())[..16])
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
-use actors::store::spare::DRAFT_PREFIX;
 use bytes::Bytes;
-use protocol::files::{FileKind, Intent};
 use tempfile::TempDir;
+use tenure_actors::store::spare::DRAFT_PREFIX;
+use tenure_protocol::files::{FileKind, Intent};
 
 use super::bounds::{CopyBound, LogBound};
 use super::dirs::OutputDirs;

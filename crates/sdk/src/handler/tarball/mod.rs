@@ -46,7 +46,9 @@ pub fn inner_name(path: &Path) -> Option<PathBuf> {
 
 /// Returns a function that adds a path to the message of an error.
 fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("`{}`: {error}", api::escaping::line(&path.to_string_lossy())))
+    move |error| {
+        io::Error::new(error.kind(), format!("`{}`: {error}", tenure_api::escaping::line(&path.to_string_lossy())))
+    }
 }
 
 /// Returns the modification time of a file, in nanoseconds since 1970. An earlier time becomes zero.

@@ -12,8 +12,8 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-use protocol::text::{from_hex, hex};
 use tar::Header;
+use tenure_protocol::text::{from_hex, hex};
 
 /// The note of a file or a directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

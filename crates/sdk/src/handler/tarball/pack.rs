@@ -253,7 +253,7 @@ impl PackList {
         self.bytes = self.bytes.saturating_add(entry.bytes.unwrap_or_default());
         self.entries.push(entry);
         let excess = if self.bytes > self.bytes_max {
-            format!("the size exceeds the limit of {}", api::parse::memory_text(self.bytes_max))
+            format!("the size exceeds the limit of {}", tenure_api::parse::memory_text(self.bytes_max))
         } else if self.entries.len() > ENTRIES_MAX {
             format!("there are more than {ENTRIES_MAX} files")
         } else {

@@ -34,8 +34,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use platform::files::{copy_access, sync_directory};
 use tempfile::TempDir;
+use tenure_platform::files::{copy_access, sync_directory};
 
 use super::entries::{self, EntryContent, TarEntry, outside_error};
 use super::hashing::{HashingWriter, sha256_of, short_hash};

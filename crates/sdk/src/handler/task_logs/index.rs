@@ -15,7 +15,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf as _, BufMut as _};
-use protocol::Attempt;
+use tenure_protocol::Attempt;
 
 use super::shares::{LEVELS, LogOwner};
 
@@ -93,7 +93,7 @@ const MEMORY_SLOTS: u64 = 1 << 16;
 
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
+    use tenure_protocol::TaskId;
 
     use super::*;
 

@@ -43,16 +43,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use actors::Fatal;
-pub use actors::links::cluster::OutputPart as Part;
-use actors::links::cluster::{LogView, OutputStream};
-use actors::store::spare::{self, DiskShortage, Worth};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use protocol::{Attempt, TaskId};
 pub use shares::LogOwner;
 pub use table::LogLimits;
 use table::{LogExcerpt, LogTable, TaskLogId};
+use tenure_actors::Fatal;
+pub use tenure_actors::links::cluster::OutputPart as Part;
+use tenure_actors::links::cluster::{LogView, OutputStream};
+use tenure_actors::store::spare::{self, DiskShortage, Worth};
+use tenure_protocol::{Attempt, TaskId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The output of the attempts of a node. Cheap to clone.

@@ -32,12 +32,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use actors::links::cluster::OutputStream;
-use actors::store::spare::{self, DiskShortage, Worth};
-use api::parse;
 use bytes::Bytes;
-use protocol::sorting::OrderBy as _;
-use protocol::{Attempt, TaskId};
+use tenure_actors::links::cluster::OutputStream;
+use tenure_actors::store::spare::{self, DiskShortage, Worth};
+use tenure_api::parse;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::{Attempt, TaskId};
 
 use super::index::{LogIndex, LogIndexEntry};
 use super::shares::{ExceededLimit, LogOwner, LogShare};
@@ -306,7 +306,7 @@ impl LogTable {
     fn begin(&mut self, log: TaskLogId, owner: LogOwner, start: u64) -> io::Result<()> {
         if let Some(directory) = &self.directory {
             // The data directory itself must exist. If it was removed, the node stops.
-            match actors::store::create_private_directory(directory) {
+            match tenure_actors::store::create_private_directory(directory) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
@@ -406,7 +406,7 @@ fn write(open: &mut Option<(TaskLogId, File)>, path: &Path, log: TaskLogId, len:
     file.write_all(bytes)?;
     // This is true each time that the file grows past a multiple of `FLUSH_EVERY`.
     if len % FLUSH_EVERY + bytes.len() as u64 >= FLUSH_EVERY {
-        platform::system().drop_cache(file);
+        tenure_platform::system().drop_cache(file);
     }
     Ok(())
 }

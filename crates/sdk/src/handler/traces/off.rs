@@ -1,8 +1,8 @@
 //! The interface of `spans.rs` for a build without the feature `otel`. Nothing here has an effect.
 
-use api::trace_context::Span;
-use protocol::state::{Outcome, Submitted, TaskDefinition};
-use protocol::worker::RunOrder;
+use tenure_api::trace_context::Span;
+use tenure_protocol::worker::RunOrder;
+use tenure_state::{Outcome, Submitted, TaskDefinition};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -10,14 +10,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use api::trace_context::{HEADER, STATE_HEADER, Span};
 use opentelemetry::propagation::TextMapPropagator as _;
 use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as _, Tracer as _};
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use protocol::TaskId;
-use protocol::state::{Outcome, Submitted, TaskDefinition, TaskState};
-use protocol::worker::RunOrder;
+use tenure_api::trace_context::{HEADER, STATE_HEADER, Span};
+use tenure_protocol::TaskId;
+use tenure_protocol::worker::RunOrder;
+use tenure_state::{Outcome, Submitted, TaskDefinition, TaskState};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;

@@ -4,8 +4,8 @@ use std::future::IntoFuture;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
-use protocol::Revision;
-use protocol::state::{KeyPage, List, Query, Value};
+use tenure_protocol::Revision;
+use tenure_state::{KeyPage, List, Query, Value};
 
 use super::read;
 use crate::client::Client;

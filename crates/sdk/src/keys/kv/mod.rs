@@ -15,10 +15,10 @@ mod watch;
 
 use bytes::Bytes;
 pub use listing::{Listing, Page};
-use protocol::Revision;
-use protocol::state::{Answer, Expect, Operation, Put, Query};
-pub use protocol::state::{Condition, KeyEnd, KeyOperation, KeyResult, Transacted, Value};
 pub use requests::{Reading, Removing, Sequencing, Writing};
+use tenure_protocol::Revision;
+use tenure_state::{Answer, Expect, Operation, Put, Query};
+pub use tenure_state::{Condition, KeyEnd, KeyOperation, KeyResult, Transacted, Value};
 pub use transaction::{KeyIs, Transacting, delete, get, held, is_live, put, rev_of};
 pub use watch::{Told, Watch, WatchEvent, Watching};
 

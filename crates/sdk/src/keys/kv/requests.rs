@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::state::{Delete, Expect, Operation, Put, Query, Value};
-use protocol::{Revision, SessionId};
+use tenure_protocol::{Revision, SessionId};
+use tenure_state::{Delete, Expect, Operation, Put, Query, Value};
 
 use super::{at, read, written};
 use crate::client::{Client, ClientInternals as _};

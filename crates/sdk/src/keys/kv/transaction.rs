@@ -5,8 +5,8 @@ use std::future::IntoFuture;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::Revision;
-use protocol::state::{Condition, Delete, Expect, KeyOperation, Operation, Put, Transacted, Transaction};
+use tenure_protocol::Revision;
+use tenure_state::{Condition, Delete, Expect, KeyOperation, Operation, Put, Transacted, Transaction};
 
 use super::at;
 use crate::client::{Client, ClientInternals as _};

@@ -25,8 +25,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
-use protocol::state::{Changes, KeyChange, KeyEnd, KeyEvent, Value};
-use protocol::{ClusterId, Revision};
+use tenure_protocol::{ClusterId, Revision};
+use tenure_state::{Changes, KeyChange, KeyEnd, KeyEvent, Value};
 
 use super::listing::{Listing, Page};
 use crate::client::{Client, ClientInternals as _, PAUSE};

@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::local_users::is_trusted;
-use protocol::backoff::Backoff;
-use protocol::client::Validity;
-use protocol::{ClusterId, NodeId, SessionId};
+use tenure_platform::local_users::is_trusted;
+use tenure_protocol::backoff::Backoff;
+use tenure_protocol::client::Validity;
+use tenure_protocol::{ClusterId, NodeId, SessionId};
 use tokio::sync::watch;
 
 use super::{GREETING, WatchMessage, address};
@@ -194,7 +194,7 @@ impl NodeSocket {
     /// Connects to the watch socket of a node, checks its owner, and echoes its greeting.
     fn connect(node: NodeId) -> io::Result<Self> {
         let mut stream = UnixStream::connect_addr(&address(node)?)?;
-        let owner = platform::system().peer(&stream)?;
+        let owner = tenure_platform::system().peer(&stream)?;
         if !is_trusted(owner.user) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the node belongs to another user"));
         }

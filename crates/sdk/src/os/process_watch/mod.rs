@@ -25,8 +25,8 @@ mod server;
 use std::os::unix::net::SocketAddr;
 
 pub use client::{Look, WatchClient, WatchedSession, be_watched};
-use protocol::{NodeId, SessionId};
 pub use server::{WatchServer, WatchedProcess};
+use tenure_protocol::{NodeId, SessionId};
 
 /// A message from a client process to a node on the same machine. Encoded as one byte for the kind and eight for the
 /// number.
@@ -68,7 +68,7 @@ impl WatchMessage {
 
 /// Returns the address of a node's watch socket.
 fn address(node: NodeId) -> std::io::Result<SocketAddr> {
-    platform::system().abstract_address(format!("tenure-witness-{:016x}", node.0).as_bytes())
+    tenure_platform::system().abstract_address(format!("tenure-witness-{:016x}", node.0).as_bytes())
 }
 
 /// The length of a message, in bytes.
@@ -82,7 +82,7 @@ const GREETING: usize = 16;
 const CONNECTIONS_MAX: usize = 1_024;
 
 /// Maximum number of watched sessions of one process: the same as the limit for the whole cluster.
-const NAMED_MAX: usize = protocol::state::bounds::MAX_SESSIONS;
+const NAMED_MAX: usize = tenure_state::bounds::MAX_SESSIONS;
 
 /// Maximum number of other processes that one process may name.
 const OTHERS_MAX: usize = 16;

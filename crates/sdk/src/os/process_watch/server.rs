@@ -19,11 +19,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
-use platform::local_users::is_trusted;
-use protocol::state::{ClientEnd, Operation};
-use protocol::{NodeId, SessionId};
 use rustix::io::Errno;
 use rustix::process::{WaitId, WaitIdOptions, waitid};
+use tenure_platform::local_users::is_trusted;
+use tenure_protocol::{NodeId, SessionId};
+use tenure_state::{ClientEnd, Operation};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{UnixListener, UnixStream};
@@ -194,7 +194,7 @@ impl WatchedProcess {
 
     /// Returns the process that has this id at the moment. Must be called within a Tokio runtime.
     pub(crate) fn numbered(id: i32) -> io::Result<Self> {
-        let Some(handle) = platform::system().process_descriptor(Pid::from_raw(id))? else {
+        let Some(handle) = tenure_platform::system().process_descriptor(Pid::from_raw(id))? else {
             return Self::without_descriptor(id);
         };
         #[expect(
@@ -210,7 +210,7 @@ impl WatchedProcess {
         let process = Self {
             id,
             handle: ProcessHandle::StartTime(
-                platform::system().process(Pid::from_raw(id)).map(|process| process.begun),
+                tenure_platform::system().process(Pid::from_raw(id)).map(|process| process.begun),
             ),
         };
         if process.is_gone() { Err(Errno::SRCH.into()) } else { Ok(process) }
@@ -219,7 +219,7 @@ impl WatchedProcess {
     /// Returns true if the id belongs to no process, or to another one.
     fn is_gone(&self) -> bool {
         let number = Pid::from_raw(self.id);
-        match (&self.handle, platform::system().process(number)) {
+        match (&self.handle, tenure_platform::system().process(number)) {
             (ProcessHandle::StartTime(Some(begun)), Some(found)) => found.begun != *begun,
             _ => kill(number, None) == Err(nix::errno::Errno::ESRCH),
         }
@@ -235,7 +235,7 @@ impl WatchedProcess {
             // The process is no child of this process.
             _ => {
                 self.is_gone()
-                    || platform::system().process(Pid::from_raw(self.id)).is_some_and(|found| found.has_ended)
+                    || tenure_platform::system().process(Pid::from_raw(self.id)).is_some_and(|found| found.has_ended)
             }
         }
     }

@@ -13,8 +13,8 @@ use std::fmt;
 use std::hash::Hash;
 
 use bytes::Bytes;
-use protocol::state::{TaskDefinition, TaskSpec};
-use protocol::text::abridged;
+use tenure_protocol::text::abridged;
+use tenure_state::{TaskDefinition, TaskSpec};
 
 use super::fingerprint::Fingerprint;
 

@@ -10,8 +10,8 @@
 
 use std::fmt;
 
-use protocol::TaskId;
-use protocol::state::{StepRecord, TaskView};
+use tenure_protocol::TaskId;
+use tenure_state::{StepRecord, TaskView};
 
 use super::inputs::ChildInputs;
 use super::places;

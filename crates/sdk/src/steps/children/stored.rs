@@ -2,9 +2,9 @@
 //! their inputs and their outcomes.
 
 use bytes::Bytes;
-use protocol::TaskId;
-use protocol::client::{CallWork, Consistency};
-use protocol::state::{
+use tenure_protocol::TaskId;
+use tenure_protocol::client::{CallWork, Consistency};
+use tenure_state::{
     JobQuery, JobRef, JobView, MemberFilter, MemberRange, MemberView, Query, StepChildren, TaskDetails, TaskPart,
     TaskState, TaskView,
 };

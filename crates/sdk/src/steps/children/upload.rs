@@ -15,8 +15,8 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use api::trace_context::Span;
-use protocol::state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition};
+use tenure_api::trace_context::Span;
+use tenure_state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition};
 
 use super::inputs::ChildInputs;
 use super::stored::{self, StoredChildren};

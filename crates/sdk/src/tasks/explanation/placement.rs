@@ -15,12 +15,12 @@
 //! | nothing is in the way | `next_in_line` |
 //! | otherwise | `held` for each hold, and `refusal` for each group of workers |
 
-use api::text::counted;
-use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
-use protocol::TaskId;
-use protocol::sorting::OrderBy as _;
-use protocol::state::{Query, Requirements, Resources, TaskState, WorkerView};
-use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
+use tenure_api::text::counted;
+use tenure_api::types::{Placement, PlacementGroup, Reason, ReasonCode};
+use tenure_protocol::TaskId;
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
+use tenure_state::{Query, Requirements, Resources, TaskState, WorkerView};
 
 use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};

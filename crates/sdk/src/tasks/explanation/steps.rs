@@ -12,11 +12,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::parse::duration_text;
-use api::text::{counted, listed, quoted};
-use api::types::{Reason, ReasonCode};
-use protocol::state::{HistoryEvent, HistoryLine, JobCounts, StepKind, StepRecord, TaskDetails, TaskStage, TaskState};
-use protocol::{ClusterTime, TaskId};
+use tenure_api::parse::duration_text;
+use tenure_api::text::{counted, listed, quoted};
+use tenure_api::types::{Reason, ReasonCode};
+use tenure_protocol::{ClusterTime, TaskId};
+use tenure_state::{HistoryEvent, HistoryLine, JobCounts, StepKind, StepRecord, TaskDetails, TaskStage, TaskState};
 
 use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::Client;

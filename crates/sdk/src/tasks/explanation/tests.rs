@@ -1,8 +1,8 @@
 //! Tests of the explanations: one for each kind of reason.
 
-use protocol::state::{JobCounts, Offer, Resources, StepKind, StepOutcome, StepRecord, Suspension, TaskSpec};
-use protocol::waits::{Blocker, HoldCode, TaskHold, Unfit, WorkerExample, WorkerGroup};
-use protocol::{Fence, Incarnation, SessionId};
+use tenure_protocol::waits::{Blocker, HoldCode, TaskHold, Unfit, WorkerExample, WorkerGroup};
+use tenure_protocol::{Fence, Incarnation, SessionId};
+use tenure_state::{JobCounts, Offer, Resources, StepKind, StepOutcome, StepRecord, Suspension, TaskSpec};
 
 use super::*;
 

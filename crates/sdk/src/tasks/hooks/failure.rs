@@ -12,12 +12,12 @@
 
 use std::sync::Arc;
 
-use api::types::base64;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use protocol::state::{FailureNotice, Query, TaskDefinition, TaskDetails, TaskPart, TaskState};
-use protocol::text::plain;
 use serde::{Deserialize, Serialize};
+use tenure_api::types::base64;
+use tenure_protocol::text::plain;
+use tenure_state::{FailureNotice, Query, TaskDefinition, TaskDetails, TaskPart, TaskState};
 
 use crate::client::ClientInternals as _;
 use crate::handler::exec::{self, ExecPayload, Report};
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn the_text_has_a_chosen_key_and_no_arguments() {
         let (Hook(mut dead), mut notice) = (Hook::command(["login", "secret"]), FailureNotice::new());
-        notice.task = Some(protocol::TaskId(3));
+        notice.task = Some(tenure_protocol::TaskId(3));
         let (drawn, attached) = (format!("exec#auto-{:032x}", 7), crate::tasks::attached::prefix("s7"));
         for (key, shown) in
             [("conv", "exec, key conv"), (&*drawn, "exec"), (&*attached, "exec"), ("exec/replay/t1", "exec")]

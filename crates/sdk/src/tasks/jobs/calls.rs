@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use protocol::state::{
+use tenure_protocol::{JobId, TaskId};
+use tenure_state::{
     Answer, JobAction, JobQuery, JobRef, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, Operation,
     Query, Retried, TaskChanges,
 };
-use protocol::{JobId, TaskId};
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _, polling};
@@ -54,7 +54,7 @@ pub struct WantedRetry {
     /// The new options.
     pub changes: TaskChanges,
     /// Additional uploads (sent files) for members that are commands.
-    pub uploads: Vec<protocol::state::UploadHash>,
+    pub uploads: Vec<tenure_state::UploadHash>,
 }
 
 impl JobCalls {

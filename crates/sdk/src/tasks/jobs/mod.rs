@@ -5,7 +5,7 @@ mod options;
 mod results;
 mod upload;
 
-use protocol::state::{JobAction, JobQuery, JobSetting, JobView, NewJob, Query, TaskChanges};
+use tenure_state::{JobAction, JobQuery, JobSetting, JobView, NewJob, Query, TaskChanges};
 
 use self::calls::{JobCalls, WantedRetry};
 pub use self::options::JobOptions;

@@ -3,7 +3,7 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use protocol::state::JobSetting;
+use tenure_state::JobSetting;
 
 #[cfg(doc)]
 use super::Job;

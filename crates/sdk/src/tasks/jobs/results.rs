@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
-use protocol::TaskId;
-use protocol::state::{JobView, MemberFilter, MemberRange, MemberView};
 use serde::de::DeserializeOwned;
+use tenure_protocol::TaskId;
+use tenure_state::{JobView, MemberFilter, MemberRange, MemberView};
 
 use super::Job;
 use super::calls::{JobCalls, MemberPage};

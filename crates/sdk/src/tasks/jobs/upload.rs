@@ -4,11 +4,11 @@
 //! Each handle numbers its tasks from 1, and the cluster compares them with the tasks that the job already has. So a
 //! program that was interrupted can simply run again: it adds only the missing tasks.
 
-use api::diagnostic::Diagnostic;
-use api::text::truncated;
-use api::types::{NewTask, Schedule};
-use protocol::state::{JobAction, JobTask, JobView, TaskDefinition};
-use protocol::wire::MAX_VALUE;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::text::truncated;
+use tenure_api::types::{NewTask, Schedule};
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_state::{JobAction, JobTask, JobView, TaskDefinition};
 
 use super::{Job, JobOptions};
 use crate::error::Error;

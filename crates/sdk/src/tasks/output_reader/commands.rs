@@ -6,11 +6,11 @@
 //! * Each attempt gets the same result or an error, because only the stored results decide which files are loaded.
 //! * A `stdout` is whole or `null`.
 
-use api::types::encoded;
 use bytes::Bytes;
-use protocol::TaskId;
-use protocol::state::{TaskState, TaskView};
 use serde_json::{Map, Value, json};
+use tenure_api::types::encoded;
+use tenure_protocol::TaskId;
+use tenure_state::{TaskState, TaskView};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -1,10 +1,10 @@
 //! Full mailboxes, a full cluster, and messages that kill their hosts.
 
 use super::*;
-use protocol::hosting::{ActorHost, BatchRun, Handled, HostInput, HostOrder};
-use state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
-use state::types::MessageId;
-use state::version::{Build, Version};
+use tenure_protocol::hosting::{ActorHost, BatchRun, Handled, HostInput, HostOrder};
+use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
+use tenure_state::types::MessageId;
+use tenure_state::version::{Build, Version};
 
 /// A state with one host, whose actors reply with their message, and keep it as their state.
 struct Stage {

@@ -1,7 +1,7 @@
 //! The spreading of shards.
 
 use super::*;
-use state::dice::Dice;
+use tenure_state::dice::Dice;
 
 fn regions() -> SetId {
     SetId::new(SetPurpose::Application, "regions")

@@ -1,7 +1,7 @@
 //! The beginning of a command, which outlasts its input (D53).
 
 use super::*;
-use state::access::EXEC;
+use tenure_state::access::EXEC;
 
 #[test]
 fn only_a_done_command_keeps_the_beginning_of_its_input() {

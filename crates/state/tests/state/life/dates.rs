@@ -1,7 +1,7 @@
 //! The date in the state (D16), and the dates of schedules (D11).
 
 use super::*;
-use state::access::Access;
+use tenure_state::access::Access;
 
 /// Stands for a cron expression that matches each full minute.
 const MINUTELY: NextDate = |_, _, tick| Some(UnixTime((tick.at.0 / 60_000 + 1) * 60_000).into());
@@ -148,7 +148,7 @@ fn check_each_local_time_runs_once(voters: [NextDate; 3], review: fn(&State, Uni
         assert_eq!(world.client(Operation::Schedule(define)), Answer::Ok);
     };
     for seed in 0..100 {
-        let (mut world, mut dice) = (World::dated(), state::dice::Dice(seed));
+        let (mut world, mut dice) = (World::dated(), tenure_state::dice::Dice(seed));
         define(&mut world, dice.pick(&voters)("", "", UnixTime(DATE).into()).unwrap());
         for minutes in (7 * 60..40 * 60).step_by(30) {
             let now = UnixTime(DATE + minutes * MINUTE);

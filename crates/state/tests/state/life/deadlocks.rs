@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use state::coverage::sized;
-use state::dice::Dice;
+use tenure_state::coverage::sized;
+use tenure_state::dice::Dice;
 
 /// Returns a cluster with the limits `one` and `two`, which let this many tasks run concurrently.
 pub(super) fn limited() -> World {

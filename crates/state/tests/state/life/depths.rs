@@ -1,7 +1,7 @@
 //! The depths of tasks with many ancestors (D40).
 
 use super::*;
-use state::Parent;
+use tenure_state::Parent;
 
 /// Starts tasks of these kinds, each as the child of the one before. Returns their depths.
 fn depths(kinds: &[&str], do_parents_end: bool) -> Vec<usize> {

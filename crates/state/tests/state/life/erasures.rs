@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use state::dice::Dice;
-use state::erasure::{Erased, Erasures};
+use tenure_state::dice::Dice;
+use tenure_state::erasure::{Erased, Erasures};
 
 fn erase(world: &mut World, tasks: &[TaskId]) -> (u64, Vec<TaskId>) {
     let Erased { count, kept, .. } = world.client(Operation::Erase(tasks.to_vec())).try_into().unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS};
+use tenure_state::bounds::{MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS};
 
 fn with_header(name: &str, value: &str) -> TaskDefinition {
     let mut task = TaskDefinition::from(task());

@@ -22,7 +22,8 @@ impl World {
         let Answer::Found { tasks, .. } = self.state.query(&Query::Held(query)) else { panic!("no tasks") };
         assert_eq!(self.count_held(""), tasks.len() as u64);
         for task in &tasks {
-            let mut notable = self.state.parts().tasks.details(&[task.id], state::TaskPart::Notable, self.state.time());
+            let mut notable =
+                self.state.parts().tasks.details(&[task.id], tenure_state::TaskPart::Notable, self.state.time());
             assert!(notable.remove(0).unwrap().is_held);
         }
         tasks.iter().map(|task| task.id).collect()

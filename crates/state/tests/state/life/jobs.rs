@@ -2,8 +2,8 @@
 
 use super::deadlocks::{limited, under};
 use super::*;
-use state::coverage::sized;
-use state::dice::Dice;
+use tenure_state::coverage::sized;
+use tenure_state::dice::Dice;
 
 impl World {
     fn set_job(&mut self, setting: JobSetting) -> JobView {

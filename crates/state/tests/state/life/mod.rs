@@ -25,8 +25,8 @@ mod survey;
 mod turns;
 
 use super::*;
-use state::types::UnixTime;
-use state::version::Build;
+use tenure_state::types::UnixTime;
+use tenure_state::version::Build;
 
 const DATE: u64 = 1_800_000_000_000;
 const HOUR: u64 = 3_600_000;

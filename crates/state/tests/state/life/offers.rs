@@ -1,8 +1,8 @@
 //! The encoding of offers.
 
 use super::*;
-use state::dice::Dice;
-use state::wire;
+use tenure_state::dice::Dice;
+use tenure_state::wire;
 
 fn encoded(value: &impl serde::Serialize) -> Vec<u8> {
     wire::encode(value, wire::MAX_MESSAGE).unwrap()

@@ -54,7 +54,7 @@ fn granted(world: &mut World, task: TaskId) -> LiveTask {
 #[test]
 fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_input() {
     let given = with_fields!(Options { trace: Some("00-1".into()), replay_of: Some(TaskId(9)), ..numbered() });
-    for size in [0, state::wire::MAX_VALUE] {
+    for size in [0, tenure_state::wire::MAX_VALUE] {
         let mut world = World::dated();
         submit(&mut world, TaskSpec::new("a", vec![7; size]), 0, given.clone());
         world.reload();
@@ -68,7 +68,10 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
 #[test]
 fn a_module_has_its_own_entry_which_is_not_sent_to_the_worker() {
     let options = with_fields!(Options { module: Some("shop".into()), ..Options::new() });
-    assert_eq!(state::wire::encode(&PackedOptions::from(options.clone()), MAX_VALUE).unwrap(), b"\x01\x01\x06\x04shop");
+    assert_eq!(
+        tenure_state::wire::encode(&PackedOptions::from(options.clone()), MAX_VALUE).unwrap(),
+        b"\x01\x01\x06\x04shop"
+    );
     assert_eq!(
         Operation::submit(vec![with_fields!(TaskDefinition { options: options.clone(), ..task().into() })]).since(),
         Version::V12
@@ -77,14 +80,17 @@ fn a_module_has_its_own_entry_which_is_not_sent_to_the_worker() {
     submit(&mut world, task(), 0, options.clone());
     world.reload();
     let live = granted(&mut world, TaskId(1));
-    assert_eq!((live.options.unpack(), state::migration::dispatched(&live)), (options, PackedOptions::default()));
+    assert_eq!(
+        (live.options.unpack(), tenure_state::migration::dispatched(&live)),
+        (options, PackedOptions::default())
+    );
 }
 
 #[test]
 fn the_labels_and_once_keys_of_earlier_releases_become_options() {
     let mut world = World::dated();
     let mut spec = TaskSpec { once_key: Some(migration::attached_key("s7", 1)), ..task() };
-    spec.needs.insert(state::migration::TENANT_LABEL.into(), "ada".into());
+    spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "ada".into());
     spec.needs.insert(migration::TRACE_LABEL.into(), "00-1".into());
     let id = world.submit(spec);
     let LiveTask { spec, options, .. } = granted(&mut world, id);
@@ -134,11 +140,11 @@ fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
 fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
     let surviving =
         |hours: u64| with_fields!(Options { survive_outage: Duration::from_secs(hours * 3600), ..Options::new() });
-    let refused = |code| Answer::Refused(state::Refusal::new(code).into());
+    let refused = |code| Answer::Refused(tenure_state::Refusal::new(code).into());
     let mut world = World::dated();
     assert!(matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_)));
     assert_eq!(submit(&mut world, task(), 0, surviving(25)), refused(RefusalCode::LONG_OUTAGE));
-    let once = TaskSpec { delivery: state::Delivery::AtMostOnce, retries: 0, ..task() };
+    let once = TaskSpec { delivery: tenure_state::Delivery::AtMostOnce, retries: 0, ..task() };
     assert_eq!(submit(&mut world, once, 0, surviving(1)), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
 
     let fence = world.assign(TaskId(1), 1);
@@ -174,7 +180,7 @@ fn a_schedule_of_survivors_is_accepted_only_if_it_can_submit() {
     let mut world = World::dated();
     let mut survivor = TaskDefinition::from(task());
     survivor.options.survive_outage = Duration::from_secs(60);
-    let refused = || Answer::Refused(state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
+    let refused = || Answer::Refused(tenure_state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
     for (overlap, answer) in [(Overlap::Skip, refused()), (Overlap::Queue, refused()), (Overlap::Parallel, Answer::Ok)]
     {
         let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), survivor.clone()));

@@ -1,7 +1,7 @@
 //! The records that followers keep (D30).
 
 use super::*;
-use state::bounds::{MIN_KEEP, Quota};
+use tenure_state::bounds::{MIN_KEEP, Quota};
 
 fn brief() -> TaskSpec {
     TaskSpec { keep: MIN_KEEP, ..task() }

@@ -1,7 +1,7 @@
 //! The quotas of prefixes. [`World`] computes their sums again after each command.
 
 use super::*;
-use state::dice::Dice;
+use tenure_state::dice::Dice;
 
 fn quota_of(prefix: &str, bytes: Option<u64>) -> Operation {
     Operation::SetPrefixQuota { prefix: prefix.into(), bytes }

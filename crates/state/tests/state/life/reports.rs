@@ -81,7 +81,7 @@ fn the_output_of_a_cancelled_task_needs_its_last_fence_and_ends_with_its_record(
     world.client(Operation::Cancel { task, reason: String::new() });
     world.master(MasterCommand::Stopped { task, fence });
 
-    let (before, most) = (world.state.bytes(), state::wire::MAX_VALUE);
+    let (before, most) = (world.state.bytes(), tenure_state::wire::MAX_VALUE);
     assert!(is_stored(&mut world, fence, most));
     assert!(!is_stored(&mut world, stale, 1) && !is_stored(&mut world, fence, most + 1));
     assert!(world.state.bytes() > before + most as u64);

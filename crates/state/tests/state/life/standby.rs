@@ -2,7 +2,7 @@
 
 use super::deadlocks::{limited, under};
 use super::*;
-use state::dice::Dice;
+use tenure_state::dice::Dice;
 
 impl World {
     fn queued(&mut self) -> Vec<TaskId> {
@@ -55,7 +55,7 @@ fn a_grant_takes_the_permit_of_a_later_task_that_has_not_started() {
 #[test]
 fn another_tenant_or_time_limit_passes_a_task_without_a_worker() {
     let mut of_tenant = task();
-    of_tenant.needs.insert(state::migration::TENANT_LABEL.into(), "other".into());
+    of_tenant.needs.insert(tenure_state::migration::TENANT_LABEL.into(), "other".into());
     for rival in [of_tenant, TaskSpec { timeout: Duration::from_secs(7), ..task() }] {
         let mut world = limited();
         let offer = Offer::from(WorkerOffer {
@@ -147,7 +147,7 @@ fn any_number_of_tasks_are_passed_and_few_refusals_bring_them_back() {
     let mut world = limited();
     let tasks = Vec::from_iter((0..100).map(|tenant| {
         let mut spec = task();
-        spec.needs.insert(state::migration::TENANT_LABEL.into(), format!("t{tenant}"));
+        spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), format!("t{tenant}"));
         world.submit_with(spec, under(&["one"]))
     }));
     let last = world.submit_under("a", &["one"]);

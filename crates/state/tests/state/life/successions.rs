@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use state::coverage::sized;
-use state::dice::Dice;
-use state::types::Fence;
+use tenure_state::coverage::sized;
+use tenure_state::dice::Dice;
+use tenure_state::types::Fence;
 
 #[test]
 fn no_work_runs_twice_in_a_cluster_and_its_successors() {

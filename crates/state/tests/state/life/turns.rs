@@ -27,7 +27,7 @@ fn tenants_take_turns_and_each_has_its_oldest_task_first() {
     let mut world = one_at_once();
     for tenant in [["large"; 8].as_slice(), &["small"; 2]].concat() {
         let mut spec = task();
-        spec.needs.insert(state::migration::TENANT_LABEL.into(), tenant.into());
+        spec.needs.insert(tenure_state::migration::TENANT_LABEL.into(), tenant.into());
         limited(&mut world, spec);
     }
     world.reload();

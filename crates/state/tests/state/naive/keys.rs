@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::Naive;
-use state::bounds::{check_key, check_size};
-use state::types::*;
-use state::wire::MAX_VALUE;
-use state::*;
+use tenure_state::bounds::{check_key, check_size};
+use tenure_state::types::*;
+use tenure_state::wire::MAX_VALUE;
+use tenure_state::*;
 
 impl Naive {
     pub(crate) fn put(&mut self, put: &Put) -> Result<Answer, Refused> {

@@ -12,10 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::rights::NaiveRights;
-use state::bounds::{check_batch, check_offer, check_ttl};
-use state::types::*;
-use state::version::Version;
-use state::*;
+use tenure_state::bounds::{check_batch, check_offer, check_ttl};
+use tenure_state::types::*;
+use tenure_state::version::Version;
+use tenure_state::*;
 
 /// The whole state, as lists.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{Naive, Outcomes};
-use state::bounds::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
-use state::types::*;
-use state::*;
+use tenure_state::bounds::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
+use tenure_state::types::*;
+use tenure_state::*;
 
 /// All primitives and counters.
 #[derive(Clone, Debug, Default, PartialEq)]

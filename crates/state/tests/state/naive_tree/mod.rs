@@ -9,8 +9,8 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::nodes::Node;
-use state::types::{ClusterTime, Revision, SessionId, UnixTime};
-use state::{
+use tenure_state::types::{ClusterTime, Revision, SessionId, UnixTime};
+use tenure_state::{
     Answer, ClusterChange, Command, Connect, Connection, KeyChange, KeyEnd, KeyEvent, Life, Operation, Refused, State,
     TokenHash, TreeBatch, TreeChange, TreeOperation, TreeResults, is_path,
 };

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::NaiveTree;
-use state::types::{ClusterTime, UnixTime};
-use state::{
+use tenure_state::types::{ClusterTime, UnixTime};
+use tenure_state::{
     AccessList, CONTAINER_GRACE, Caller, Life, PathEvent, Permissions, Stat, TreeChange, Value, is_name, is_path,
 };
 

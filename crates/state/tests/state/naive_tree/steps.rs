@@ -1,7 +1,7 @@
 //! The writes of the simple tree: steps of transactions, imports and plain writes.
 
 use super::{NaiveTree, Node, invalid};
-use state::{
+use tenure_state::{
     Answer, Caller, ImportedKey, KeyOperation, KeyResult, Life, Permissions, Put, Refused, Stat, Stepped, Transacted,
     TreeFault, TreeResult, TreeStep, is_path, parent_of,
 };

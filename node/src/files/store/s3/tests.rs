@@ -13,8 +13,8 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use protocol::NodeId;
 use tempfile::TempDir;
+use tenure_protocol::NodeId;
 use tokio::net::TcpListener;
 
 use super::super::downloads::{OPEN_MAX, PART_MAX};

@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 
-use api::types::{KeyHistory, Schema};
-use protocol::Revision;
-use protocol::state::Value;
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::types::{KeyHistory, Schema};
+use tenure_protocol::Revision;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::Value;
 
 use super::{document, watch};
 

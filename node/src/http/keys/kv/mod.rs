@@ -14,17 +14,17 @@ mod watch;
 use std::future::ready;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, Upload};
-use api::keys::kv::{self, KeyQuery, KeysQuery, PutQuery};
-use api::types::{Key, Keys, Schema, WrittenKey, encoded};
 use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
-use protocol::Revision;
-use protocol::state::{Answer as StateAnswer, Delete, Expect, IdempotentWrite, Operation, Put, Query, Value};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, Upload};
+use tenure_api::keys::kv::{self, KeyQuery, KeysQuery, PutQuery};
+use tenure_api::types::{Key, Keys, Schema, WrittenKey, encoded};
+use tenure_protocol::Revision;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Answer as StateAnswer, Delete, Expect, IdempotentWrite, Operation, Put, Query, Value};
 
 use self::watch::WatchParameters;
 use super::idempotency::{self, IdempotencyKey};
@@ -182,7 +182,7 @@ impl HttpState {
 }
 
 fn checked_value(value: Bytes) -> Result<Bytes, Diagnostic> {
-    let limit = protocol::wire::MAX_VALUE;
+    let limit = tenure_protocol::wire::MAX_VALUE;
     if value.len() > limit {
         return Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into());
     }

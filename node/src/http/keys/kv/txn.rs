@@ -12,16 +12,16 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::types::{
-    Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
-};
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use protocol::state::{Condition, Delete, Expect, IdempotentWrite, KeyOperation, KeyResult, Put, Transacted, Update};
-use protocol::{Fence, Revision};
-use sdk::error::Error;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::types::{
+    Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
+};
+use tenure_protocol::{Fence, Revision};
+use tenure_sdk::error::Error;
+use tenure_state::{Condition, Delete, Expect, IdempotentWrite, KeyOperation, KeyResult, Put, Transacted, Update};
 
 use super::{document, revision_headers};
 use crate::http::HttpState;
@@ -39,7 +39,7 @@ pub(super) async fn run(
 ) -> HandlerResult<CustomResponse<TransactionAnswer>> {
     let body = body::counted(body, &shapes::TRANSACTION)?;
     let request: Transaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
-    let transaction = protocol::state::Transaction {
+    let transaction = tenure_state::Transaction {
         when: request.when.into_iter().map(condition).collect::<Result<_, _>>()?,
         then: request.then.into_iter().map(step).collect::<Result<_, _>>()?,
         or_else: request.or_else.into_iter().map(step).collect::<Result<_, _>>()?,

@@ -16,20 +16,20 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::keys::kv::CLUSTER_ID;
-use api::types::{Deletion, KeyChange, KeyChanges, Schema, WatchedRevision};
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use axum::response::sse::Event;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
-use protocol::replica::Status;
-use protocol::state::{self, Changes, KeyEnd, KeyEvent};
-use protocol::{ClusterId, Revision};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::keys::kv::{Page, Told, WatchEvent};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::keys::kv::CLUSTER_ID;
+use tenure_api::types::{Deletion, KeyChange, KeyChanges, Schema, WatchedRevision};
+use tenure_protocol::replica::Status;
+use tenure_protocol::{ClusterId, Revision};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::keys::kv::{Page, Told, WatchEvent};
+use tenure_state::{Changes, KeyEnd, KeyEvent};
 use tokio::time::Instant;
 
 use super::{document, number};
@@ -175,7 +175,7 @@ async fn long_poll(
 }
 
 /// Converts a change for a response.
-pub(super) fn change(change: &state::KeyChange) -> KeyChange {
+pub(super) fn change(change: &tenure_state::KeyChange) -> KeyChange {
     match &change.what {
         KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, /* has_value */ true)),
         KeyEvent::Deleted(why) => deletion(&change.key, *why, change.revision),
@@ -189,7 +189,7 @@ async fn changes_after(
     prefix: &str,
     next: &mut Revision,
     wait: Duration,
-) -> Result<Vec<state::KeyChange>, Error> {
+) -> Result<Vec<tenure_state::KeyChange>, Error> {
     let began = Instant::now();
     loop {
         let received = client.changes(prefix, *next, wait.saturating_sub(began.elapsed())).await?;
@@ -303,14 +303,14 @@ fn start_revision(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revis
 mod tests {
     use std::sync::Arc;
 
-    use actors::KeptSession;
     use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
     use parking_lot::Mutex;
-    use protocol::Profile;
-    use protocol::client::CallWork;
-    use protocol::state::{Answer, OpenSession, Query};
-    use sdk::client::Backend;
+    use tenure_actors::KeptSession;
+    use tenure_protocol::Profile;
+    use tenure_protocol::client::CallWork;
+    use tenure_sdk::client::Backend;
+    use tenure_state::{Answer, OpenSession, Query};
 
     use super::*;
 
@@ -335,9 +335,9 @@ mod tests {
             panic!("only watches are sent")
         }
 
-        fn end(&self, _: protocol::SessionId) {}
+        fn end(&self, _: tenure_protocol::SessionId) {}
 
-        fn host(&self) -> Option<state::Host> {
+        fn host(&self) -> Option<tenure_state::Host> {
             None
         }
     }

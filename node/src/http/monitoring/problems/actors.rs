@@ -5,12 +5,12 @@
 //! found to be stuck. A *host* is a node that can run a kind of actor, and a *dead letter* is a message that was set
 //! aside because it has failed.
 
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::state::bounds::MAX_MAILBOX;
-use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, KindSettings, Query, StuckActor, StuckCause};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::bounds::MAX_MAILBOX;
+use tenure_state::{ActorId, ActorKindView, ActorLine, ActorQuery, KindSettings, Query, StuckActor, StuckCause};
 
 use super::report::{ProblemReport, critical_if, warning};
 
@@ -114,7 +114,7 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
             let message = format!(
                 "the kind `{}` has a stuck sharded actor: {}",
                 name.escape_debug(),
-                api::escaping::line(trouble)
+                tenure_api::escaping::line(trouble)
             );
             let hint = "the log of that node names all such actors; give their requests a timeout, or restart the node";
             warning(ProblemCode::ActorStuck, name, message, hint)

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use api::parse::duration_text;
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::state::archive::ArchiveStats;
-use protocol::state::{Capacity, Query, Resource};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::parse::duration_text;
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::archive::ArchiveStats;
+use tenure_state::{Capacity, Query, Resource};
 
 use super::report::{ProblemReport, critical_if, warning};
 

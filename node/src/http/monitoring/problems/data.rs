@@ -6,12 +6,12 @@
 //! A `Capacity` is one limited resource, with the amount that is taken and its limit. A *share* is a capacity that is a
 //! part of the quota, such as the part that the records of tasks may take.
 
-use api::parse::memory_text;
-use api::text::quoted;
-use api::types::{ClusterProblem, ProblemCode, Severity};
-use protocol::state::{Capacity, PrefixQuota, Query, Resource};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::parse::memory_text;
+use tenure_api::text::quoted;
+use tenure_api::types::{ClusterProblem, ProblemCode, Severity};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Capacity, PrefixQuota, Query, Resource};
 
 use super::archive;
 use super::report::{ProblemReport, critical_if, warning};

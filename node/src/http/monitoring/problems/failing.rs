@@ -1,10 +1,10 @@
 //! The check for workers and GPUs at which tasks fail that succeed elsewhere.
 
-use api::types::{ClusterProblem, ProblemCode, short};
-use protocol::NodeId;
-use protocol::state::WorkerOffer;
-use sdk::client::Client;
-use sdk::error::Error;
+use tenure_api::types::{ClusterProblem, ProblemCode, short};
+use tenure_protocol::NodeId;
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_state::WorkerOffer;
 
 use super::report::{ProblemReport, warning};
 use crate::http::monitoring::workers::CachedWorkers;
@@ -26,7 +26,7 @@ fn problem(worker: NodeId, mut offer: WorkerOffer) -> Option<ClusterProblem> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::state::Offer;
+    use tenure_state::Offer;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The check for the loss of many nodes at the same time, such as a rack or a zone.
 
-use api::types::{ClusterProblem, ProblemCode};
+use tenure_api::types::{ClusterProblem, ProblemCode};
 
 use super::report::{ProblemReport, warning};
 use crate::cluster::alarms::Alarms;

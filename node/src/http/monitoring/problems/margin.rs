@@ -9,9 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::NodeId;
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::NodeId;
 
 use super::report::{critical_if, warning};
 

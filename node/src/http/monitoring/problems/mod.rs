@@ -30,12 +30,12 @@ mod voters;
 
 use std::time::Duration;
 
-use api::cluster::problems;
-use api::types::ClusterProblems;
 use axum::http::HeaderMap;
-use protocol::access::NodeRequest;
-use protocol::replica::Status;
-use sdk::client::{Client, ClientInternals as _};
+use tenure_api::cluster::problems;
+use tenure_api::types::ClusterProblems;
+use tenure_protocol::access::NodeRequest;
+use tenure_protocol::replica::Status;
+use tenure_sdk::client::{Client, ClientInternals as _};
 
 use self::owners::Prefixes;
 pub(super) use self::report::ProblemCounts;

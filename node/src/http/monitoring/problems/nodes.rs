@@ -9,12 +9,12 @@
 
 use std::time::{Duration, Instant};
 
-use api::diagnostic::Diagnostic;
-use api::parse::duration_text;
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::replica::Status;
-use sdk::handler::exec;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse::duration_text;
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::replica::Status;
+use tenure_sdk::handler::exec;
 
 use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{NodeAccess, Presence};
@@ -153,8 +153,8 @@ const MASTER_CHANGE_WINDOW: Duration = Duration::from_mins(15);
 
 #[cfg(test)]
 mod tests {
-    use api::types::Severity::{Critical, Warning};
-    use protocol::{Epoch, NodeId};
+    use tenure_api::types::Severity::{Critical, Warning};
+    use tenure_protocol::{Epoch, NodeId};
 
     use super::*;
 

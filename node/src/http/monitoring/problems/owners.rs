@@ -3,8 +3,8 @@
 //! A mistyped task type stops work as surely as a full disk, but only the application's team can correct it. So the
 //! problem of an application carries the prefix of its subject, by which an alert finds that team.
 
-use api::types::ProblemCode;
-use sdk::error::Error;
+use tenure_api::types::ProblemCode;
+use tenure_sdk::error::Error;
 
 use crate::cluster::node_access::NodeAccess;
 

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
 use parking_lot::Mutex;
-use protocol::sorting::OrderBy as _;
-use sdk::error::Error;
+use tenure_api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_sdk::error::Error;
 
 use super::owners::Prefixes;
 

@@ -1,12 +1,12 @@
 //! The check for schedules whose last run or hook has failed, and for jobs and tasks whose hook has failed.
 
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::TaskId;
-use protocol::state::{FailedHooks, Query, ScheduleRuns};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::schedules;
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::schedules;
+use tenure_state::{FailedHooks, Query, ScheduleRuns};
 
 use super::report::{ProblemReport, warning};
 

@@ -1,9 +1,9 @@
 //! Checks of the choice of voters: their zones, and nodes that should not vote.
 
-use api::types::ProblemCode;
-use protocol::state::{Query, WorkerView, majority_zone};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::types::ProblemCode;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Query, WorkerView, majority_zone};
 
 use super::report::{ProblemReport, warning};
 use crate::cluster::node_access::{Member, name_of};

@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
-use api::escaping;
-use api::parse::duration_text;
-use api::text::{counted, truncated};
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::TaskId;
-use protocol::state::{Deadlock, DeadlockCause, PausedTasks, Query, Stalls, StuckShards, UndeliveredSignals};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::explanation::paused_at;
+use tenure_api::escaping;
+use tenure_api::parse::duration_text;
+use tenure_api::text::{counted, truncated};
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::explanation::paused_at;
+use tenure_state::{Deadlock, DeadlockCause, PausedTasks, Query, Stalls, StuckShards, UndeliveredSignals};
 
 use super::report::{ProblemReport, critical_if, warning};
 

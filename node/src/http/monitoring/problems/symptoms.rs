@@ -8,11 +8,11 @@
 
 use std::collections::BTreeMap;
 
-use actors::links::{LinkFault, PacketLoss};
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::NodeId;
-use protocol::replica::Status;
+use tenure_actors::links::{LinkFault, PacketLoss};
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::NodeId;
+use tenure_protocol::replica::Status;
 
 use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};

@@ -10,16 +10,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::sorting::CollectTree as _;
-use protocol::state::{
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::exec;
+use tenure_sdk::tasks::{dead_tasks, held_tasks, search};
+use tenure_state::{
     KindPause, KindView, Query, SkipReason, SkippingSchedule, Survey, TaskDetails, TaskFilter, TaskRange, TaskStage,
 };
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::handler::exec;
-use sdk::tasks::{dead_tasks, held_tasks, search};
 
 use super::report::{ProblemReport, critical_if, warning};
 use super::unfit::{self, WorkersByKind};
@@ -210,8 +210,8 @@ const RETAINED_MAX: u64 = 1_000;
 
 #[cfg(test)]
 mod tests {
-    use protocol::TaskId;
-    use protocol::state::TaskSpec;
+    use tenure_protocol::TaskId;
+    use tenure_state::TaskSpec;
 
     use super::*;
 

@@ -19,17 +19,15 @@
 
 use std::collections::BTreeMap;
 
-use api::text::counted;
-use api::types::{ClusterProblem, ProblemCode, short};
-use protocol::sorting::CollectTree as _;
-use protocol::state::{
-    Demand, LaterDemand, LaterDemands, Query, Requirements, ResourceDemands, Resources, WorkerOffer,
-};
-use protocol::waits::{TaskWait, Unfit, WorkerGroup};
-use protocol::{NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::explanation::{closest_first, needs_operator, place_names, shortage};
+use tenure_api::text::counted;
+use tenure_api::types::{ClusterProblem, ProblemCode, short};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_protocol::waits::{TaskWait, Unfit, WorkerGroup};
+use tenure_protocol::{NodeId, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::explanation::{closest_first, needs_operator, place_names, shortage};
+use tenure_state::{Demand, LaterDemand, LaterDemands, Query, Requirements, ResourceDemands, Resources, WorkerOffer};
 
 use super::report::{ProblemReport, critical_if, warning};
 

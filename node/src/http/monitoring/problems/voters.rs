@@ -10,13 +10,13 @@
 //! * A voter that the master hears is never reported as down, whatever gossip says. An operator might remove it.
 //! * A node that may itself be cut off does not claim that the other voters are down.
 
-use api::types::{ClusterProblem, ProblemCode};
-use protocol::NodeId;
-use protocol::effects::{Part, Role};
-use protocol::replica::Status;
-use protocol::state::{Query, RosterView};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_api::types::{ClusterProblem, ProblemCode};
+use tenure_protocol::NodeId;
+use tenure_protocol::effects::{Part, Role};
+use tenure_protocol::replica::Status;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Query, RosterView};
 
 use super::margin::VoterGraph;
 use super::report::{ProblemReport, warning};
@@ -147,7 +147,7 @@ const RESTART: &str = "start it again with its data directory, or check its netw
 
 #[cfg(test)]
 mod tests {
-    use protocol::Incarnation;
+    use tenure_protocol::Incarnation;
 
     use super::*;
     use crate::cluster::node_access::Presence::{Alive, Unreachable};

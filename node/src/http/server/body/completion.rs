@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use api::types::Encoding;
-use protocol::state::bounds::MAX_EFFECTS;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+use tenure_api::types::Encoding;
+use tenure_state::bounds::MAX_EFFECTS;
 
-/// A [`CompleteAttempt`](api::types::CompleteAttempt) whose effects are still unparsed JSON.
+/// A [`CompleteAttempt`](tenure_api::types::CompleteAttempt) whose effects are still unparsed JSON.
 ///
 /// Too many effects, or malformed ones, must pause or fail the task, so the request has to be parsed successfully even
 /// then. The effects are checked later, when the attempt is known.
@@ -54,8 +54,8 @@ impl<'de> Visitor<'de> for FirstEffects {
 
 #[cfg(test)]
 mod tests {
-    use api::types::CompleteAttempt;
     use serde_json::json;
+    use tenure_api::types::CompleteAttempt;
 
     use super::*;
 

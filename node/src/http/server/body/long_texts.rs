@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use protocol::wire::MAX_COMMAND;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use tenure_protocol::wire::MAX_COMMAND;
 
 /// Refuses JSON with such a string. All other errors are left to the parser.
 pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {

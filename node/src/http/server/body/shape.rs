@@ -19,8 +19,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use api::diagnostic::{Code, Diagnostic};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 /// The shape of a JSON value.
 pub(crate) enum Shape {

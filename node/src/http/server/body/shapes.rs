@@ -5,13 +5,13 @@
 //! number of entries, their description for the error message, and the error code. `together` also limits the sum over
 //! all such lists of one request. `Plain` stands for a value from which the request's type parses no list or map.
 
-use api::diagnostic::Code::{Invalid, TooLarge, Usage};
-use api::types::{JobSetting, ScheduleSetting};
-use protocol::state::bounds::{
+use tenure_api::diagnostic::Code::{Invalid, TooLarge, Usage};
+use tenure_api::types::{JobSetting, ScheduleSetting};
+use tenure_state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_EFFECTS, MAX_HEADERS, MAX_KINDS, MAX_LABELS,
     MAX_LOSERS, MAX_SHARDS, MAX_SOURCES, MAX_STEPS, MAX_TASK_LIMITS, MAX_TASK_STEPS, MAX_TREE_STEPS,
 };
-use protocol::state::{NewJob, Resources, Upload};
+use tenure_state::{NewJob, Resources, Upload};
 
 use super::shape::Count;
 use super::shape::Shape::{self, List, Map, Object, Plain, Refused};

@@ -17,19 +17,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::UnparsedBody;
-use api::tasks::history::HistoryGap;
-use api::types::{EraseTasks, ErasedTasks, UnreachedNode};
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::erasure::Erased;
-use protocol::files::MaintenancePass;
-use protocol::state::{Operation, TaskPart};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::{archived, details};
-use security::audit;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::UnparsedBody;
+use tenure_api::tasks::history::HistoryGap;
+use tenure_api::types::{EraseTasks, ErasedTasks, UnreachedNode};
+use tenure_protocol::TaskId;
+use tenure_protocol::erasure::Erased;
+use tenure_protocol::files::MaintenancePass;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::{archived, details};
+use tenure_security::audit;
+use tenure_state::{Operation, TaskPart};
 
 use super::related::{PART, Related, RelatedSearch};
 use crate::http::HttpState;

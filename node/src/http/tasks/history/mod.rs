@@ -3,15 +3,15 @@
 mod erasure;
 mod related;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::history::{self, FoundWork, TaskHistory, TaskHistoryQuery, WorkQuery};
-use api::types::TaskState;
 use axum::http::HeaderMap;
-use protocol::state::TaskStage;
-use protocol::task_history::HistorySearch;
-use sdk::tasks::history::find;
-use sdk::tasks::work;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::history::{self, FoundWork, TaskHistory, TaskHistoryQuery, WorkQuery};
+use tenure_api::types::TaskState;
+use tenure_protocol::task_history::HistorySearch;
+use tenure_sdk::tasks::history::find;
+use tenure_sdk::tasks::work;
+use tenure_state::TaskStage;
 
 use super::task::{LIST_MAX, search_time};
 use crate::http::HttpState;
@@ -20,7 +20,7 @@ use crate::http::server::routes::{HandlerResult, Routes};
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(history::LIST, list);
     routes.add(history::FIND, find_work);
-    routes.add(api::tasks::erasure::ERASE, erasure::erase);
+    routes.add(tenure_api::tasks::erasure::ERASE, erasure::erase);
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQuery) -> HandlerResult<TaskHistory> {

@@ -18,12 +18,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::state::{PackedOptions, TaskPart, TaskRange, TaskSearch, TaskStage};
-use protocol::task_history::{GapCause, HistoryGap, HistorySearch, PastTask};
-use protocol::{TaskId, UnixTime};
-use sdk::client::Client;
-use sdk::error::Error;
-use sdk::tasks::{details, search, work};
+use tenure_protocol::task_history::{GapCause, HistoryGap, HistorySearch, PastTask};
+use tenure_protocol::{TaskId, UnixTime};
+use tenure_sdk::client::Client;
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::{details, search, work};
+use tenure_state::{PackedOptions, TaskPart, TaskRange, TaskSearch, TaskStage};
 
 /// The searches of one request.
 pub(super) struct RelatedSearch<'a> {

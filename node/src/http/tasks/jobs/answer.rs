@@ -1,7 +1,7 @@
 //! Converts a job and its members (its tasks) from the cluster's types into HTTP responses.
 
-use api::types::{Job, JobState, Schema, Task, encoded, millis};
-use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView, TaskOutcome};
+use tenure_api::types::{Job, JobState, Schema, Task, encoded, millis};
+use tenure_state::{Calendar, JobSettings, JobStop, JobView, MemberView, TaskOutcome};
 
 use crate::cluster::node_access::NodeAccess;
 use crate::http::tasks::hooks;

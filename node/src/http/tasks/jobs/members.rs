@@ -8,13 +8,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Name;
-use api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task, encoded};
 use axum::http::HeaderMap;
-use protocol::sorting::OrderBy as _;
-use protocol::state::{MemberFilter, MemberRange, MemberView, TaskDetails, TaskPart, TaskState};
-use sdk::tasks::details;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::Name;
+use tenure_api::types::{self, JobFailureGroup, JobFailures, JobTasks, JobTasksQuery, Schema, Task, encoded};
+use tenure_protocol::sorting::OrderBy as _;
+use tenure_sdk::tasks::details;
+use tenure_state::{MemberFilter, MemberRange, MemberView, TaskDetails, TaskPart, TaskState};
 
 use super::{NamedJob, answer};
 use crate::http::HttpState;

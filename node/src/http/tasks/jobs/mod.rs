@@ -18,17 +18,17 @@ mod usage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::pages::PageQuery;
-use api::tasks::jobs::{self, JobIdQuery, JobQuery};
-use api::types::{CancelJob, Job, Jobs, RetriedJob, RetryJob, Schema};
 use axum::http::HeaderMap;
-use protocol::JobId;
-use protocol::state::{JobAction, JobView};
-use sdk::error::Error;
-use sdk::tasks::jobs::calls::{JobCalls, WantedRetry};
-use security::audit;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::pages::PageQuery;
+use tenure_api::tasks::jobs::{self, JobIdQuery, JobQuery};
+use tenure_api::types::{CancelJob, Job, Jobs, RetriedJob, RetryJob, Schema};
+use tenure_protocol::JobId;
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::jobs::calls::{JobCalls, WantedRetry};
+use tenure_security::audit;
+use tenure_state::{JobAction, JobView};
 
 use super::task::{LIST_MAX, WAIT_MAX, parsed_or_default, task_id};
 use crate::http::HttpState;
@@ -86,7 +86,7 @@ async fn retry(
         numbers: numbers.map(BTreeSet::from_iter),
         tasks: tasks.map(|ids| ids.iter().map(|id| task_id(id)).collect()).transpose()?,
         changes: changes.unwrap_or_default().with_resources(resources)?,
-        uploads: send.iter().map(|hash| api::tasks::uploads::hash(hash)).collect::<Result<_, _>>()?,
+        uploads: send.iter().map(|hash| tenure_api::tasks::uploads::hash(hash)).collect::<Result<_, _>>()?,
     };
     let job = NamedJob::new(&state, &headers, name, id);
     // A retry may bring new files (`uploads`) for its tasks. A client may split a retry into several requests, each

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{DeliverJobTasks, Job, JobOutputs};
 use axum::http::HeaderMap;
-use protocol::NodeId;
-use protocol::files::FileRef;
-use protocol::state::{JobAction, MemberFilter, MemberRange, MemberView, TaskState};
-use sdk::handler::exec;
-use sdk::handler::outputs::OutputFiles;
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{DeliverJobTasks, Job, JobOutputs};
+use tenure_protocol::NodeId;
+use tenure_protocol::files::FileRef;
+use tenure_sdk::handler::exec;
+use tenure_sdk::handler::outputs::OutputFiles;
+use tenure_state::{JobAction, MemberFilter, MemberRange, MemberView, TaskState};
 
 use super::NamedJob;
 use crate::files::Copies;

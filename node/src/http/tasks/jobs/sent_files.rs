@@ -10,12 +10,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::tasks::uploads::nothing_to_replace;
-use protocol::TaskId;
-use protocol::state::{MemberFilter, MemberRange, MemberView, TaskPart, TaskStage};
-use sdk::client::Client;
-use sdk::handler::exec::ExecPayload;
-use sdk::tasks::details;
+use tenure_api::tasks::uploads::nothing_to_replace;
+use tenure_protocol::TaskId;
+use tenure_sdk::client::Client;
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_sdk::tasks::details;
+use tenure_state::{MemberFilter, MemberRange, MemberView, TaskPart, TaskStage};
 
 use super::NamedJob;
 use crate::http::server::routes::HandlerResult;

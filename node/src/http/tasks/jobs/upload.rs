@@ -11,14 +11,14 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, given};
 use axum::http::HeaderMap;
-use protocol::state::{JobAction, JobSetting, JobTask, SourceLine};
-use sdk::error::Error;
-use sdk::job_refusal::JobRefusal;
-use sdk::tasks::jobs::member_of;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, given};
+use tenure_sdk::error::Error;
+use tenure_sdk::job_refusal::JobRefusal;
+use tenure_sdk::tasks::jobs::member_of;
+use tenure_state::{JobAction, JobSetting, JobTask, SourceLine};
 
 use super::NamedJob;
 use crate::http::HttpState;
@@ -35,7 +35,7 @@ pub(super) async fn open(
     let sent = parsed_or_default(body::counted(body, &shapes::JOB)?)
         .map_err(|why| why.hint(r#"send for example {"expected_tasks": 100, "settings": {"max_running": 4}}"#))?;
     // Convert the API's `NewJob` into the state's type of the same name.
-    let mut new = protocol::state::NewJob::new();
+    let mut new = tenure_state::NewJob::new();
     new.settings = settings(&state, sent.settings, &[]).await?;
     (new.signature, new.description) = (sent.signature, sent.description);
     (new.after, new.any_end) = (sent.after.into_iter().collect(), sent.any_end);

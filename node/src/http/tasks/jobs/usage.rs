@@ -16,14 +16,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::endpoint::Name;
-use api::types::{JobDistribution, JobUsage, millis};
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::access::HIDDEN;
-use protocol::state::{JobCounts, MemberFilter, MemberRange, MemberView, Resources, TaskDetails, TaskState};
-use sdk::client::ClientInternals as _;
-use sdk::handler::exec::{self, Usage};
+use tenure_api::endpoint::Name;
+use tenure_api::types::{JobDistribution, JobUsage, millis};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::HIDDEN;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::handler::exec::{self, Usage};
+use tenure_state::{JobCounts, MemberFilter, MemberRange, MemberView, Resources, TaskDetails, TaskState};
 
 use super::NamedJob;
 use crate::http::HttpState;

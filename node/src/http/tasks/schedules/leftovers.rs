@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use protocol::TaskId;
-use protocol::state::{Answer, Query, ScheduleDetails, TaskFilter, TaskRange, TaskStage};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
+use tenure_protocol::TaskId;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_state::{Answer, Query, ScheduleDetails, TaskFilter, TaskRange, TaskStage};
 
 /// Returns the tasks, newest first, and true if the search was completed. It returns no error, because the schedule is
 /// already removed. `client` has the permissions of the request, and finds the tasks. `reader` is unrestricted, and

@@ -12,12 +12,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{ConfigureSchedule, NewTask, ScheduleSetting, ScheduleSettings};
-use protocol::state::{Delivery, Hook, ScheduleDefinition, TaskChanges, TaskDefinition, TaskSpec, Timing, When};
-use sdk::handler::exec::{self, ExecPayload, SentName};
-use sdk::handler::word::Word;
 use serde::Deserialize;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{ConfigureSchedule, NewTask, ScheduleSetting, ScheduleSettings};
+use tenure_sdk::handler::exec::{self, ExecPayload, SentName};
+use tenure_sdk::handler::word::Word;
+use tenure_state::{Delivery, Hook, ScheduleDefinition, TaskChanges, TaskDefinition, TaskSpec, Timing, When};
 
 use super::{missed, overlap, timing, unknown};
 use crate::http::HttpState;
@@ -76,7 +76,7 @@ impl Edit {
         self.set_commands(schedule)?;
         let task = &mut schedule.task;
         // The input may have changed, so list the uploaded files that it names again.
-        task.options.uploads = api::tasks::uploads::named_in(&task.spec.kind, &task.spec.payload)?;
+        task.options.uploads = tenure_api::tasks::uploads::named_in(&task.spec.kind, &task.spec.payload)?;
         Ok(())
     }
 

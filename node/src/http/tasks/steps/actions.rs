@@ -7,24 +7,24 @@
 
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::text::truncated;
-use api::types::{AwaitedEvent, Encoding, NewStepChildren, NewStepWait, NewTask, ResumeTask, RetryStep, given};
 use bytes::Bytes;
-use protocol::Fence;
-use protocol::state::bounds::SIGNAL_TIMEOUT;
-use protocol::state::{NewChildren, Remedy, StepAction, When};
-use sdk::error::Error;
-use sdk::handler::effects::Effects;
-use sdk::step_refusal::StepRefusal;
-use sdk::tasks::jobs::member_of;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::text::truncated;
+use tenure_api::types::{AwaitedEvent, Encoding, NewStepChildren, NewStepWait, NewTask, ResumeTask, RetryStep, given};
+use tenure_protocol::Fence;
+use tenure_sdk::error::Error;
+use tenure_sdk::handler::effects::Effects;
+use tenure_sdk::step_refusal::StepRefusal;
+use tenure_sdk::tasks::jobs::member_of;
+use tenure_state::bounds::SIGNAL_TIMEOUT;
+use tenure_state::{NewChildren, Remedy, StepAction, When};
 
 use crate::http::tasks::task::{check_payloads, in_batch};
 use crate::http::tasks::workers::gather;
 
-/// A [`StoreStep`](api::types::StoreStep) whose effects are still unparsed JSON. As a parsed JSON tree, they would take
+/// A [`StoreStep`](tenure_api::types::StoreStep) whose effects are still unparsed JSON. As a parsed JSON tree, they would take
 /// many times their size.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -150,8 +150,8 @@ const ERROR_MAX: usize = 8 * 1024;
 
 #[cfg(test)]
 mod tests {
-    use api::types::StoreStep;
     use serde_json::json;
+    use tenure_api::types::StoreStep;
 
     use super::*;
 

@@ -23,23 +23,21 @@
 mod actions;
 mod suspension;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Name, UnparsedBody};
-use api::tasks::{signals, steps};
-use api::types::{
+use axum::http::HeaderMap;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::endpoint::{Name, UnparsedBody};
+use tenure_api::tasks::{signals, steps};
+use tenure_api::types::{
     BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, QueueSignal, QueuedSignal,
     ResumeTask, ResumedTask, RetryStep, SignalWithStart, SignalledTask, SkipStep, Step, Steps, StepsQuery, StoreStep,
     WinStep, WithdrawStep,
 };
-use axum::http::HeaderMap;
-use protocol::state::{
-    self, Calendar, NewSteps, Operation, Query, StepAction, StepCursor, StepPage, StepQuery, StepRecord,
-};
-use protocol::{Fence, TaskId};
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::job_refusal::JobRefusal;
-use security::audit;
+use tenure_protocol::{Fence, TaskId};
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::job_refusal::JobRefusal;
+use tenure_security::audit;
+use tenure_state::{Calendar, NewSteps, Operation, Query, StepAction, StepCursor, StepPage, StepQuery, StepRecord};
 
 use self::actions::Report;
 pub(super) use self::suspension::SuspensionReport;
@@ -277,8 +275,9 @@ async fn start(
     (answer.id, answer.name) = (signal.identify().to_owned(), signal.name);
     let value = actions::value(signal.value, signal.value_encoding.as_ref())?;
     let task = state.definition(&signal.task).await?;
-    let request = state::SignalWithStart::new(task, answer.name.clone(), answer.id.clone(), value);
-    let submitted = state.answer(sdk::tasks::signals::signal_with_start(&state.client(&headers), request)).await?;
+    let request = tenure_state::SignalWithStart::new(task, answer.name.clone(), answer.id.clone(), value);
+    let submitted =
+        state.answer(tenure_sdk::tasks::signals::signal_with_start(&state.client(&headers), request)).await?;
     audit_client_action(submitted.task, "send", Some(answer.name.clone()));
     (answer.task, answer.is_started) = (submitted.task.to_string(), submitted.fresh);
     Ok(answer)
@@ -296,7 +295,7 @@ async fn resume(
     let (is_preview, remedy) = (wanted.preview, actions::remedy(wanted)?);
     let (task, client, mut resumed) = (task_id(&id)?, state.client(&headers), ResumedTask::default());
     resumed.task = task.to_string();
-    let warning = state.answer(sdk::steps::remedy_warning(&client, task, &remedy)).await;
+    let warning = state.answer(tenure_sdk::steps::remedy_warning(&client, task, &remedy)).await;
     resumed.warning = warning.map_err(|why| naming_task(task, why))?;
     if !is_preview {
         state.answer(client.write(Operation::Remedy { task, remedy })).await.map_err(|why| naming_task(task, why))?;
@@ -349,7 +348,7 @@ async fn change(
     action: StepAction,
 ) -> Result<StepRecord, Diagnostic> {
     let (task, client) = (task_id(&id)?, state.client(headers));
-    let written = sdk::steps::change_step(&client, task, &name, action).await;
+    let written = tenure_sdk::steps::change_step(&client, task, &name, action).await;
     if let Some(why) = written.as_ref().err().and_then(|error| reworded(task, error)) {
         return Err(why);
     }

@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use api::diagnostic::Diagnostic;
-use api::types::{Encoding, LastProgress, given};
-use protocol::state::bounds::MAX_STEP_NAME;
-use protocol::state::{Restart, Suspension};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Encoding, LastProgress, given};
+use tenure_state::bounds::MAX_STEP_NAME;
+use tenure_state::{Restart, Suspension};
 
 use super::actions::invalid;
 use crate::http::server::body::first_effects;
 
-/// A [`SuspendAttempt`](api::types::SuspendAttempt) whose effects are still unparsed JSON.
+/// A [`SuspendAttempt`](tenure_api::types::SuspendAttempt) whose effects are still unparsed JSON.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SuspensionReport {

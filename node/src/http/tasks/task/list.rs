@@ -11,21 +11,19 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::task::TasksQuery;
-use api::types::{Schema, Task, TaskState, Tasks};
 use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::access::{ClientRole, Forbidden};
-use protocol::state::{
-    self, Calendar, Query, TaskDetails, TaskFilter, TaskOutcome, TaskRange, TaskSearch, TaskStage, TaskView,
-};
-use protocol::text::plain;
-use sdk::client::{Client, ClientInternals as _};
-use sdk::error::Error;
-use sdk::tasks::search::{self, SearchResult};
-use sdk::tasks::{dead_tasks, details, held_tasks, summary};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::task::TasksQuery;
+use tenure_api::types::{Schema, Task, TaskState, Tasks};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::{ClientRole, Forbidden};
+use tenure_protocol::text::plain;
+use tenure_sdk::client::{Client, ClientInternals as _};
+use tenure_sdk::error::Error;
+use tenure_sdk::tasks::search::{self, SearchResult};
+use tenure_sdk::tasks::{dead_tasks, details, held_tasks, summary};
+use tenure_state::{Calendar, Query, TaskDetails, TaskFilter, TaskOutcome, TaskRange, TaskSearch, TaskStage, TaskView};
 
 use super::{LIST_MAX, SEARCH_MAX, WAIT_MAX, search_time};
 use crate::http::HttpState;
@@ -163,7 +161,8 @@ impl ListRequest {
     async fn with_details(&self, SearchResult { tasks, mut tenants, next }: SearchResult) -> Result<RowPage, Error> {
         let ids = Vec::from_iter(tasks.iter().map(|view| view.id));
         let unfiltered = details::rows(&self.reader, &ids).await?;
-        let visible: Vec<Option<TaskDetails>> = admission::visible(state::Answer::Details(unfiltered))?.try_into()?;
+        let visible: Vec<Option<TaskDetails>> =
+            admission::visible(tenure_state::Answer::Details(unfiltered))?.try_into()?;
         let rows = tasks
             .into_iter()
             .zip(visible)

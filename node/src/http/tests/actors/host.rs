@@ -1,11 +1,11 @@
 //! A host of actors whose turns the test decides.
 
-use protocol::state::bounds::MAX_TRIES;
-use protocol::state::{
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::bounds::MAX_TRIES;
+use tenure_state::{
     ActorAction, ActorFailure, ActorOperation, ActorQuery, Fetch, HostReport, HostWork, Mail, MessageBatch, SetId,
     SetPurpose, ShardAction, ShardOperation, StateChange, Turns,
 };
-use sdk::client::ClientInternals as _;
 
 use super::*;
 
@@ -54,7 +54,7 @@ impl<'a> Host<'a> {
     /// Waits until a mailbox has a message.
     pub(crate) async fn next(&self) -> MessageBatch {
         let (kind, session) = (self.kind.clone(), self.session);
-        let fetch = Fetch { kind, session, known: protocol::Revision(0), after: [].into(), limit: 1 };
+        let fetch = Fetch { kind, session, known: tenure_protocol::Revision(0), after: [].into(), limit: 1 };
         let (client, query) = (unlimited(self.fixture), Query::Actors(ActorQuery::Mail(fetch)));
         let mail: Option<Mail> = client.read(query).await.unwrap().try_into().unwrap();
         mail.unwrap().batches.remove(0)

@@ -2,11 +2,11 @@
 
 pub(super) mod host;
 
-use api::actors::{actor, dead_letters, messages};
-use api::types::{ActorFailureReason, ActorReply, NewMessage, PageQuery, TurnOutcome, WantedDeadLetters};
-use protocol::state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX};
-use protocol::state::{self, ActorAction, ActorFailure, ActorId, ActorOperation, SetPurpose};
-use sdk::client::ClientInternals as _;
+use tenure_api::actors::{actor, dead_letters, messages};
+use tenure_api::types::{ActorFailureReason, ActorReply, NewMessage, PageQuery, TurnOutcome, WantedDeadLetters};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX};
+use tenure_state::{ActorAction, ActorFailure, ActorId, ActorOperation, SetPurpose};
 
 use self::host::Host;
 use super::two_teams::unlimited;
@@ -125,7 +125,7 @@ async fn invalid_messages_and_those_for_a_full_mailbox_are_certainly_not_stored(
     let fixture = fixture();
     hosted(&fixture).await;
     let ActorId { kind, key } = ActorId::durable(ALICE.0, ALICE.1);
-    let one = state::NewMessage { body: "1".into(), is_call: false, once: None, keep: Duration::ZERO };
+    let one = tenure_state::NewMessage { body: "1".into(), is_call: false, once: None, keep: Duration::ZERO };
     let action = ActorAction::Send { key, messages: vec![one; MAX_BATCH_MESSAGES], received: Vec::new() };
     let batch = Operation::Actors(ActorOperation { kind, action });
     for _ in 0..MAX_MAILBOX as usize / MAX_BATCH_MESSAGES {

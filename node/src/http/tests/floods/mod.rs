@@ -2,13 +2,13 @@
 
 mod routes;
 
-use api::coordination::rights::KINDS;
 use bytes::Bytes;
-use protocol::access::ClientRole::{Operator, Submitter};
-use protocol::state::bounds::{QUOTAS, Quota};
-use protocol::state::{PrefixQuota, Put, TaskStage};
-use protocol::wire::MAX_VALUE;
-use sdk::client::ClientInternals as _;
+use tenure_api::coordination::rights::KINDS;
+use tenure_protocol::access::ClientRole::{Operator, Submitter};
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::bounds::{QUOTAS, Quota};
+use tenure_state::{PrefixQuota, Put, TaskStage};
 
 use self::routes::{FLOODS, Flood, HARMLESS};
 use super::two_teams::{TwoTeams, status, unlimited};

@@ -1,10 +1,10 @@
 //! Tests of the library's handle to a job, on the same state machine.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use protocol::TaskId;
-use protocol::state::PauseOperation;
-use sdk::client::ClientInternals as _;
-use sdk::handler::slot::Slot;
+use tenure_protocol::TaskId;
+use tenure_sdk::client::ClientInternals as _;
+use tenure_sdk::handler::slot::Slot;
+use tenure_state::PauseOperation;
 
 use super::*;
 use crate::http::tests::two_teams::unlimited;
@@ -30,7 +30,7 @@ async fn thousands_of_tasks_take_a_few_requests() {
 async fn a_second_run_changes_the_settings_only_if_it_has_the_same_inputs() {
     let rig = Rig::new();
     let client = unlimited(&rig.fixture);
-    let task = |byte: u8| client.submit_raw("tenure.echo", vec![byte; protocol::wire::MAX_VALUE]);
+    let task = |byte: u8| client.submit_raw("tenure.echo", vec![byte; tenure_protocol::wire::MAX_VALUE]);
     let run = |most: u32| client.job("heavy").options(JobOptions::default().max_running(most));
     run(1).add([1, 2].map(task)).await.unwrap();
 

@@ -3,8 +3,8 @@
 mod events;
 mod refusals;
 
-use protocol::UnixTime;
-use protocol::state::Suspension;
+use tenure_protocol::UnixTime;
+use tenure_state::Suspension;
 
 use super::two_teams::TwoTeams;
 use super::*;
@@ -193,7 +193,7 @@ async fn children_come_in_parts_and_their_job_has_their_outcomes() {
     assert_eq!(page["job"]["owner"], flow.task.to_string());
     let failure = Outcome::Failed { message: "no".into(), retry: false, output: "".into() };
     for (child, outcome) in page["tasks"].as_array().unwrap().iter().zip([Outcome::done("small"), failure]) {
-        let child = api::parse::task(child["id"].as_str().unwrap()).unwrap();
+        let child = tenure_api::parse::task(child["id"].as_str().unwrap()).unwrap();
         flow.fixture.toy.finish(flow.fixture.toy.session(), child, outcome);
     }
     flow.wake().await;
@@ -325,7 +325,7 @@ async fn a_replay_has_the_steps_and_the_keys_of_the_dead_task() {
     flow.step("store", json!({ "name": "charge", "output": "paid" })).await.unwrap();
     flow.report("fail", json!({ "message": "a bug", "retry": false })).await.unwrap();
     let replayed = flow.fixture.post("/v1/tasks:replay", json!({ "tasks": [flow.task.to_string()] })).await.unwrap();
-    flow.task = api::parse::task(replayed["tasks"][0]["replay"].as_str().unwrap()).unwrap();
+    flow.task = tenure_api::parse::task(replayed["tasks"][0]["replay"].as_str().unwrap()).unwrap();
     flow.wake().await;
     assert_eq!(fields(&flow.polled, &["has_steps", "step_key"]), json!([true, key]));
     assert_eq!(fields(&flow.get("/steps").await["steps"][0], &["output", "attempt"]), json!(["paid", 0]));

@@ -1,7 +1,7 @@
 //! Tests of the requests about steps that are late, invalid or too large.
 
-use protocol::state::ReleaseCause;
-use protocol::state::bounds::{MAX_CHILDREN, MAX_STEP_VALUE, MAX_STEP_VALUES};
+use tenure_state::ReleaseCause;
+use tenure_state::bounds::{MAX_CHILDREN, MAX_STEP_VALUE, MAX_STEP_VALUES};
 
 use super::*;
 

@@ -4,7 +4,7 @@ use super::*;
 
 async fn with_keys(keys: impl IntoIterator<Item = String>) -> Fixture {
     let fixture = fixture();
-    let client = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let client = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     for key in keys {
         client.kv().put(&key, "").await.unwrap();
     }

@@ -29,7 +29,7 @@ fn rows(list: &Value, fields: &[&str]) -> Vec<String> {
 async fn fail(fixture: &Fixture, worker: SessionId, kind: &str, error: &str) {
     let task = fixture.post("/v1/tasks", json!({ "kind": kind, "queue": true })).await.unwrap();
     let outcome = Outcome::Failed { message: error.into(), output: "".into(), retry: false };
-    fixture.toy.finish(worker, api::parse::task(task["id"].as_str().unwrap()).unwrap(), outcome);
+    fixture.toy.finish(worker, tenure_api::parse::task(task["id"].as_str().unwrap()).unwrap(), outcome);
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_group_of_dead_tasks_tells_that_they_need_others() {
         fixture.post("/v1/tasks", json!({ "kind": "a", "queue": true, "after": after })).await.unwrap();
     }
     let outcome = Outcome::Failed { message: "broken".into(), output: "".into(), retry: false };
-    fixture.toy.finish(worker, api::parse::task("t1").unwrap(), outcome);
+    fixture.toy.finish(worker, tenure_api::parse::task("t1").unwrap(), outcome);
     fixture.toy.pass(Duration::ZERO);
     let groups = fixture.get("/v1/tasks:dead").await["groups"].take();
     assert_eq!(rows(&groups, &["tasks", "needs_others"]), [r#"["t1"] null"#, r#"["t2"] true"#]);

@@ -1,14 +1,14 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
-use api::coordination::shards::{self, NewShardMember};
-use protocol::access::{Access, ClientRole};
-use protocol::state::{
+use tenure_api::coordination::shards::{self, NewShardMember};
+use tenure_protocol::access::{Access, ClientRole};
+use tenure_protocol::version::Build;
+use tenure_protocol::waits::{TaskWait, Unfit, WorkerExample, WorkerGroup};
+use tenure_sdk::client::ClientInternals as _;
+use tenure_state::{
     ActorAction, ActorId, ActorOperation, Capacity, KeyOperation, NewMessage, Outside, Program, Query, Resource, Sent,
     SetPurpose, TaskSpec, Transaction,
 };
-use protocol::version::Build;
-use protocol::waits::{TaskWait, Unfit, WorkerExample, WorkerGroup};
-use sdk::client::ClientInternals as _;
 
 use super::*;
 use crate::cluster::node_access::NodeAccess;
@@ -86,7 +86,7 @@ async fn many_problems_of_one_sort_hide_no_full_quota() {
     let fixture = fixture();
     let tasks: Vec<_> = (0..30).map(|kind| json!({ "kind": format!("k{kind}"), "queue": true })).collect();
     fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
-    let client = Client::new(fixture.toy.clone(), protocol::Profile::WAN);
+    let client = Client::new(fixture.toy.clone(), tenure_protocol::Profile::WAN);
     client.set_quota(64 << 20).await.unwrap();
     for key in 0..59 {
         assert_eq!(problems(&fixture).await.len(), if key < 58 { 11 } else { 12 }, "{key} of 64 MiB");
@@ -345,7 +345,7 @@ async fn a_lost_task_counts_as_dead() {
     let fixture = fixture();
     let session = fixture.toy.add_worker("render");
     fixture.post("/v1/tasks", json!({ "kind": "render", "delivery": "at-most-once" })).await.unwrap();
-    let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
+    let attempt = tenure_protocol::Attempt { task: tenure_protocol::TaskId(1), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
     fixture.toy.pass(Duration::from_secs(120));
     assert_eq!(problems(&fixture).await[1..], ["warning 1 recent dead task, failed or lost without a replay"]);

@@ -1,6 +1,6 @@
 //! Tests of the commands and origins in lists of tasks.
 
-use protocol::access::ClientRole;
+use tenure_protocol::access::ClientRole;
 
 use super::*;
 use crate::http::tests::two_teams::TwoTeams;

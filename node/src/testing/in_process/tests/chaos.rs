@@ -38,7 +38,7 @@ async fn a_long_partition_loses_responses_and_makes_a_watch_miss_changes() {
     let _leadership = victim.election("boss").campaign("").await.unwrap();
     let mut watch = victim.kv().watch("orders/").await.unwrap();
     let resync = tokio::spawn(async move {
-        while !matches!(watch.next().await.unwrap().unwrap(), sdk::keys::kv::WatchEvent::Resync { .. }) {}
+        while !matches!(watch.next().await.unwrap().unwrap(), tenure_sdk::keys::kv::WatchEvent::Resync { .. }) {}
     });
 
     // Every other call goes through the node that is cut off.

@@ -1,5 +1,5 @@
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{ClusterProblems, Counts, Status, TaskProgress};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{ClusterProblems, Counts, Status, TaskProgress};
 
 use super::*;
 use crate::shell::output::{Color, Format};

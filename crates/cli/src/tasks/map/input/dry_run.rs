@@ -2,13 +2,13 @@
 
 use std::os::unix::ffi::OsStrExt as _;
 
-use api::diagnostic::Diagnostic;
-use api::escaping::is_control;
-use api::text::quoted;
-use api::types::encoded;
-use sdk::handler::word::Word;
 use serde::Deserialize;
 use serde_json::json;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::escaping::is_control;
+use tenure_api::text::quoted;
+use tenure_api::types::encoded;
+use tenure_sdk::handler::word::Word;
 
 use super::{Input, InputItem};
 use crate::shell::exit::Exit;

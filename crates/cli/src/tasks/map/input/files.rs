@@ -10,9 +10,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use api::diagnostic::{Code, Diagnostic};
-use sdk::handler::tarball;
-use sdk::handler::word::Word;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_sdk::handler::tarball;
+use tenure_sdk::handler::word::Word;
 
 use super::InputArgs;
 use crate::tasks::map::template::Template;

@@ -22,16 +22,16 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
-use api::diagnostic::Diagnostic;
-use api::text::truncated;
-use api::types::{NewTask, Schedule};
 pub(crate) use args::InputArgs;
 use files::{LineFiles, SharedFiles};
 use payloads::PayloadFormat;
-use protocol::text::hex;
-use sdk::handler::exec::{self, ExecPayload};
 use sha2::{Digest as _, Sha256};
 use table::InputTable;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::text::truncated;
+use tenure_api::types::{NewTask, Schedule};
+use tenure_protocol::text::hex;
+use tenure_sdk::handler::exec::{self, ExecPayload};
 use tokio::sync::mpsc;
 
 use super::lines::{self, InputLine};

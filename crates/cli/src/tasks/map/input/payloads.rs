@@ -1,8 +1,8 @@
 //! The input of the task for a line or a row.
 
-use api::diagnostic::Diagnostic;
-use sdk::handler::exec::ExecPayload;
 use serde_json::{Value, json};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_sdk::handler::exec::ExecPayload;
 
 use super::files::LineFiles;
 use crate::tasks::map::template::{Template, index};

@@ -6,8 +6,8 @@
 //! its cell. So each cell is compared with its text. For example, the parser reads `"a"b` as the cell `ab`. That cell
 //! would be written as `"ab"`, which differs from the text, so it is an error.
 
-use api::diagnostic::{Code, Diagnostic};
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+use tenure_api::diagnostic::{Code, Diagnostic};
 
 use crate::tasks::map::lines::LINE_MAX;
 

@@ -12,9 +12,9 @@
 
 use std::io::Read;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::text::counted;
 use encoding_rs::{Encoding, UTF_8};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::text::counted;
 
 use super::rows::{CellSyntax, LINE_ENDS, Row, Rows, invalid, is_blank, line_ends};
 use crate::tasks::map::lines::unreadable;

@@ -9,7 +9,7 @@ use encoding_rs::WINDOWS_1252;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use sdk::handler::word::Word;
+use tenure_sdk::handler::word::Word;
 
 use super::rows::CellSyntax;
 use super::table::TableDialect;

@@ -19,15 +19,15 @@
 
 use std::cell::RefCell;
 
-use api::client::LONG_POLL;
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::text::{counted, quoted};
-use api::types::{self, Job, JobState, JobTasks, RetryJob, TaskState};
 use futures_util::stream::{self, StreamExt as _};
-use protocol::TaskId;
-use protocol::access::HIDDEN;
-use sdk::handler::exec::WaitGuard;
+use tenure_api::client::LONG_POLL;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::text::{counted, quoted};
+use tenure_api::types::{self, Job, JobState, JobTasks, RetryJob, TaskState};
+use tenure_protocol::TaskId;
+use tenure_protocol::access::HIDDEN;
+use tenure_sdk::handler::exec::WaitGuard;
 
 use super::handle::{JobHandle, TIMEOUT};
 use super::saver::Saver;

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use api::client::{Cluster, LONG_POLL};
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::jobs::{self, JobQuery, JobTasksQuery};
-use api::text::counted;
-use api::types::{Job, JobTasks, RetriedJob, RetryJob};
-use sdk::handler::exec::WaitGuard;
+use tenure_api::client::{Cluster, LONG_POLL};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::jobs::{self, JobQuery, JobTasksQuery};
+use tenure_api::text::counted;
+use tenure_api::types::{Job, JobTasks, RetriedJob, RetryJob};
+use tenure_sdk::handler::exec::WaitGuard;
 
 use super::view;
 use crate::shell::frame::CommandFrame;

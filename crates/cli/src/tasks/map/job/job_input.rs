@@ -10,15 +10,15 @@
 
 use std::ops::RangeInclusive;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::jobs::{self, JobIdQuery};
-use api::text::{counted, quoted, truncated};
-use api::types::{CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobTasks, NewTask, encoded};
-use protocol::state::SourceLine;
-use protocol::text::hex;
-use protocol::wire::MAX_VALUE;
-use sdk::tasks::jobs::weight_of;
 use sha2::{Digest as _, Sha256};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::jobs::{self, JobIdQuery};
+use tenure_api::text::{counted, quoted, truncated};
+use tenure_api::types::{CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobTasks, NewTask, encoded};
+use tenure_protocol::text::hex;
+use tenure_protocol::wire::MAX_VALUE;
+use tenure_sdk::tasks::jobs::weight_of;
+use tenure_state::SourceLine;
 
 use super::handle::{JobHandle, PAGE, TIMEOUT, first_response};
 use super::settings;

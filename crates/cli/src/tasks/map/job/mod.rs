@@ -24,13 +24,13 @@ mod view;
 
 use std::cell::{Cell, RefCell};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::jobs::{self, JobIdQuery};
-use api::text::{counted, quoted};
-use api::types::{CancelJob, JobState, NewJob, NewTask};
 use attach::{Attachment, IfMissing};
 use handle::JobHandle;
 use job_input::JobInput;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::jobs::{self, JobIdQuery};
+use tenure_api::text::{counted, quoted};
+use tenure_api::types::{CancelJob, JobState, NewJob, NewTask};
 
 use super::input::Input;
 use super::printer::{LinePrinter, ResultsArgs};
@@ -110,7 +110,7 @@ pub enum Verb {
     /// erased yet.
     Erase {
         /// Name of the job, which may already have been removed
-        #[arg(value_parser = api::parse::name)]
+        #[arg(value_parser = tenure_api::parse::name)]
         name: String,
         /// Erase the job even if it has not finished, and cancel its tasks
         #[arg(short, long)]

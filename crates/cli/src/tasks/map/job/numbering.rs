@@ -1,7 +1,7 @@
 //! The lines of a job's tasks. Users name lines, but requests name tasks, and a header or an empty line has no task.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::types::{Task, decoded};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::types::{Task, decoded};
 
 use super::handle::JobHandle;
 use crate::tasks::map::input::InputItem;

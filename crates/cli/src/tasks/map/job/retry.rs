@@ -9,11 +9,11 @@
 
 use std::path::PathBuf;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::{jobs, task};
-use api::text::{counted, quoted};
-use api::types::{Delivery, RetriedJob, RetryJob, Task, TaskState};
 use futures_util::stream::{self, StreamExt as _};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::{jobs, task};
+use tenure_api::text::{counted, quoted};
+use tenure_api::types::{Delivery, RetriedJob, RetryJob, Task, TaskState};
 
 use super::handle::{JobHandle, PAGE, TIMEOUT};
 use super::{numbering, sent_files};

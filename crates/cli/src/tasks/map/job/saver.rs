@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
-use api::types::{Job, Task};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::types::{Job, Task};
 
 use super::handle::JobHandle;
 use crate::tasks::map::printer::FETCHES_MAX;

@@ -11,13 +11,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
-use api::tasks::jobs::{self, JobTasksQuery};
-use api::text::{listed, quoted};
-use api::types::{JobTasks, Task};
-use sdk::handler::exec::ExecPayload;
-use sdk::handler::tarball;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::tasks::jobs::{self, JobTasksQuery};
+use tenure_api::text::{listed, quoted};
+use tenure_api::types::{JobTasks, Task};
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_sdk::handler::tarball;
 
 use super::handle::{JobHandle, PAGE};
 use crate::shell::output::Output;

@@ -3,11 +3,11 @@
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::tasks::jobs;
-use api::text::quoted;
-use api::types::{ConfigureJob, Job, JobSetting, NewJobSettings, millis};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::tasks::jobs;
+use tenure_api::text::quoted;
+use tenure_api::types::{ConfigureJob, Job, JobSetting, NewJobSettings, millis};
 
 use super::handle::JobHandle;
 use super::view;

@@ -7,10 +7,10 @@
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
-use api::diagnostic::{Code, Diagnostic};
-use protocol::state::SourceLine;
-use protocol::text::hex;
 use sha2::{Digest as _, Sha256};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_protocol::text::hex;
+use tenure_state::SourceLine;
 
 use crate::tasks::sending::{SentPath, without_times};
 

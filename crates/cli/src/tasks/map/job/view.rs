@@ -9,19 +9,19 @@
 
 use std::time::Duration;
 
-use api::client::Cluster;
-use api::diagnostic::Diagnostic;
-use api::parse;
-use api::tasks::jobs::{self, JobTasksQuery};
-use api::tasks::task;
-use api::text::{counted, listed, quoted, truncated};
-use api::types::{
+use serde_json::json;
+use tenure_api::client::Cluster;
+use tenure_api::diagnostic::Diagnostic;
+use tenure_api::parse;
+use tenure_api::tasks::jobs::{self, JobTasksQuery};
+use tenure_api::tasks::task;
+use tenure_api::text::{counted, listed, quoted, truncated};
+use tenure_api::types::{
     ExplainedTask, Job, JobDistribution, JobFailureGroup, JobFailures, JobOutputs, JobState, JobTasks, JobUsage,
     PageQuery, Task, TaskState,
 };
-use protocol::state::Resources;
-use sdk::handler::exec::ExecPayload;
-use serde_json::json;
+use tenure_sdk::handler::exec::ExecPayload;
+use tenure_state::Resources;
 
 use super::handle::JobHandle;
 use super::sent_files;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use protocol::state::bounds::MAX_STEP_VALUE;
+use tenure_state::bounds::MAX_STEP_VALUE;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 

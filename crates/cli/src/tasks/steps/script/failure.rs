@@ -3,9 +3,9 @@
 //! Suppose that a script runs `tenure step card … || tenure step wallet …`, and `card` fails. Later attempts must
 //! take the same branch without running the command, so they need its exit code and its stdout.
 
-use api::types::{Encoding, Step, decoded};
-use protocol::state::bounds::MAX_ERROR_DETAIL;
 use serde::{Deserialize, Serialize};
+use tenure_api::types::{Encoding, Step, decoded};
+use tenure_state::bounds::MAX_ERROR_DETAIL;
 
 use crate::shell::exit::Exit;
 use crate::shell::value::shown;

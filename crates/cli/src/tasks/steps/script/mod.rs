@@ -33,13 +33,13 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::types::{NewTask, Step, StepState};
 use clap::builder::NonEmptyStringValueParser;
-use protocol::sorting::CollectTree as _;
-use protocol::state::bounds::MAX_STEP_VALUE;
-use sdk::handler::exec::{PRIVATE_DIRECTORY, STEP_KEY, StepFiles};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::types::{NewTask, Step, StepState};
+use tenure_protocol::sorting::CollectTree as _;
+use tenure_sdk::handler::exec::{PRIVATE_DIRECTORY, STEP_KEY, StepFiles};
+use tenure_state::bounds::MAX_STEP_VALUE;
 
 use self::child::{CapturedStdout, ChildEnd};
 use self::failure::CommandFailure;

@@ -1,10 +1,10 @@
 //! The attempt in which `tenure step` runs, as the environment describes it.
 
-use api::diagnostic::{Code, Diagnostic};
-use api::parse;
-use api::text::key_of_step;
-use protocol::TaskId;
-use sdk::handler::exec::{STEP_KEY, STEP_PREFIX, WORKER_NODES};
+use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_api::parse;
+use tenure_api::text::key_of_step;
+use tenure_protocol::TaskId;
+use tenure_sdk::handler::exec::{STEP_KEY, STEP_PREFIX, WORKER_NODES};
 
 /// The attempt that this process belongs to.
 #[derive(Debug)]

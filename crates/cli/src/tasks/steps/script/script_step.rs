@@ -8,17 +8,17 @@
 
 use std::time::{Duration, Instant};
 
-use api::client::{Cluster, Request};
-use api::diagnostic::{Code, Diagnostic, ErrorReason};
-use api::tasks::steps::{BLAME, LIST, STORE, UNDO};
-use api::tasks::{description, task};
-use api::types::{
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tenure_api::client::{Cluster, Request};
+use tenure_api::diagnostic::{Code, Diagnostic, ErrorReason};
+use tenure_api::tasks::steps::{BLAME, LIST, STORE, UNDO};
+use tenure_api::tasks::{description, task};
+use tenure_api::types::{
     BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, Steps, StepsQuery, StoreStep, TaskQuery, decoded,
     millis,
 };
-use sdk::handler::exec::{ExecPayload, KIND};
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use tenure_sdk::handler::exec::{ExecPayload, KIND};
 
 use super::failure::CommandFailure;
 use super::scope::AttemptScope;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use api::types::NewTask;
-use sdk::handler::exec::{ExecPayload, STEP_KEY};
-use sdk::handler::word::Word;
+use tenure_api::types::NewTask;
+use tenure_sdk::handler::exec::{ExecPayload, STEP_KEY};
+use tenure_sdk::handler::word::Word;
 
 use crate::tasks::options::command_task;
 

@@ -33,8 +33,8 @@ use std::collections::BTreeSet;
 
 use super::{PolicyView, is_ready};
 use crate::sorting::CollectTree as _;
-use crate::state::majority_zone;
 use crate::types::NodeId;
+use tenure_state::majority_zone;
 
 /// Returns the nodes that should fill the `missing` vacancies beside the `staying` voters.
 pub(super) fn choose_for_vacancies(

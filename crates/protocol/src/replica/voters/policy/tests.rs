@@ -3,9 +3,9 @@
 use super::*;
 use crate::dice::Dice;
 use crate::durable::ConfState;
-use crate::state::{Command, MAX_VOTERS, Operation, RosterChange, State};
 use crate::types::{ClusterTime, Seq};
 use crate::version::Version;
+use tenure_state::{Command, MAX_VOTERS, Operation, RosterChange, State};
 
 /// A cluster as its leader sees it. It carries out the steps that the policy returns.
 struct Bench {
@@ -38,7 +38,7 @@ impl Bench {
         let mut state = State::default();
         state.found(&Vec::from_iter(voters.clone()), u8::try_from(voters.len()).unwrap());
         let ttl = std::time::Duration::from_secs(60);
-        let crate::state::Answer::Registered(session) =
+        let tenure_state::Answer::Registered(session) =
             state.apply(ClusterTime(1), &Command::Register { ttl }, &mut Vec::new())
         else {
             panic!("a session opens")
@@ -88,7 +88,7 @@ impl Bench {
         let (session, seq) = (self.session, Seq(self.seq));
         let command = Command::Client { session, seq, first_incomplete: seq, operation: Operation::Roster(change) };
         let answer = self.state.apply(ClusterTime(1), &command, &mut Vec::new());
-        assert_eq!(answer, crate::state::Answer::Ok);
+        assert_eq!(answer, tenure_state::Answer::Ok);
         self
     }
 
@@ -521,7 +521,7 @@ fn f36_after_any_reboots_the_seats_come_to_rest_without_a_majority_in_one_zone()
         }
         bench.steps();
         let zones: Vec<&str> = bench.voters.iter().map(|node| &bench.zones[node.0 as usize - 1..][..1]).collect();
-        assert_eq!((zones.len() as u64, crate::state::majority_zone(&zones, zones.len())), (voters, None), "{drawn}");
+        assert_eq!((zones.len() as u64, tenure_state::majority_zone(&zones, zones.len())), (voters, None), "{drawn}");
     }
 }
 

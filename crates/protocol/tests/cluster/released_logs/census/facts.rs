@@ -1,8 +1,8 @@
 //! Facts about tasks, steps and jobs. The census counts each when it becomes true.
 
-use protocol::access::EXEC;
-use protocol::state::bounds::MAX_DEATHS;
-use protocol::state::*;
+use tenure_protocol::access::EXEC;
+use tenure_state::bounds::MAX_DEATHS;
+use tenure_state::*;
 
 pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 50] {
     let notice = task.definition.options.hook_for.as_deref();

@@ -1,6 +1,6 @@
 //! Events of the data whose content is in files: the archive and uploads.
 
-use protocol::state::*;
+use tenure_state::*;
 
 use super::Census;
 use crate::released_logs::observation::{Observation, all_uploads, is_archived};

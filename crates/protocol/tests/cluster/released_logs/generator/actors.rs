@@ -1,6 +1,6 @@
 //! Calls with idempotency keys to one durable actor, and reports about a sharded one. The client hosts both.
 
-use protocol::state::*;
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

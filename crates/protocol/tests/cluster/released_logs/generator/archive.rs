@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
-use protocol::state::*;
-use protocol::types::TaskId;
+use tenure_protocol::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
+use tenure_protocol::types::TaskId;
+use tenure_state::*;
 
 use super::Generator;
 

@@ -1,7 +1,7 @@
 //! A replay that continues the children of its original. Random actions rarely submit the same children twice.
 
-use protocol::state::*;
-use protocol::types::{Attempt, Fence, TaskId};
+use tenure_protocol::types::{Attempt, Fence, TaskId};
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

@@ -1,6 +1,6 @@
 //! Requests about jobs.
 
-use protocol::state::*;
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

@@ -1,7 +1,7 @@
 //! Replays of dead tasks.
 
-use protocol::state::*;
-use protocol::types::TaskId;
+use tenure_protocol::types::TaskId;
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

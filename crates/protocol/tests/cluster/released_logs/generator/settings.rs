@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::state::*;
-use protocol::types::{NodeId, UnixTime};
+use tenure_protocol::types::{NodeId, UnixTime};
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

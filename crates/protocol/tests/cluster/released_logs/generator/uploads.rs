@@ -1,6 +1,6 @@
 //! Uploads, and the tasks that receive them.
 
-use protocol::state::*;
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

@@ -1,7 +1,7 @@
 //! Steps of workflows, and the signals and remedies that clients send to them.
 
-use protocol::state::*;
-use protocol::types::{Fence, TaskId};
+use tenure_protocol::types::{Fence, TaskId};
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

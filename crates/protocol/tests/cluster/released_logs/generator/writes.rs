@@ -1,7 +1,7 @@
 //! Writes and claims with idempotency keys.
 
-use protocol::state::*;
-use protocol::types::Revision;
+use tenure_protocol::types::Revision;
+use tenure_state::*;
 
 use super::Generator;
 use crate::released_logs::draws;

@@ -1,8 +1,8 @@
 //! Races and the queue of signals (W17, W18). The model keeps every signal, and searches them anew for each decision.
 
 use bytes::Bytes;
-use protocol::ClusterTime;
-use protocol::state::{StepKind, StepOutcome, StepRecord};
+use tenure_protocol::ClusterTime;
+use tenure_state::{StepKind, StepOutcome, StepRecord};
 
 use super::{Step, Task};
 

@@ -1,7 +1,7 @@
 //! The steps and the signals that a replay takes over (W9).
 
-use protocol::TaskId;
-use protocol::state::{StepKind, StepOutcome, StepRecord, TaskStage};
+use tenure_protocol::TaskId;
+use tenure_state::{StepKind, StepOutcome, StepRecord, TaskStage};
 
 use super::{Step, Task};
 

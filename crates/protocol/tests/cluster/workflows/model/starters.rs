@@ -1,7 +1,7 @@
 //! The tasks that signals start, one after the other, for one key (W24).
 
-use protocol::ClusterTime;
-use protocol::state::{SignalWithStart, TaskStage};
+use tenure_protocol::ClusterTime;
+use tenure_state::{SignalWithStart, TaskStage};
 
 use super::Task;
 

@@ -1,9 +1,9 @@
 //! Suspensions: sleeping, restarts, pauses and their remedies (W16, W19, W21, W22).
 
 use bytes::Bytes;
-use protocol::ClusterTime;
-use protocol::state::bounds::{MAX_WAIT, STEP_PAUSE};
-use protocol::state::{Remedy, StepKind, StepOutcome, Suspension};
+use tenure_protocol::ClusterTime;
+use tenure_state::bounds::{MAX_WAIT, STEP_PAUSE};
+use tenure_state::{Remedy, StepKind, StepOutcome, Suspension};
 
 use super::{Step, Task};
 

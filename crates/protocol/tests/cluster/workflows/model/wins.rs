@@ -1,8 +1,8 @@
 //! The losers that a step keeps of a race between branches (W28).
 
-use protocol::Fence;
-use protocol::state::bounds::MAX_LOSERS;
-use protocol::state::{StepKind, StepOutcome, StepRecord};
+use tenure_protocol::Fence;
+use tenure_state::bounds::MAX_LOSERS;
+use tenure_state::{StepKind, StepOutcome, StepRecord};
 
 use super::{Step, Task};
 

@@ -1,7 +1,7 @@
 //! Waits that give their signals back (W26).
 
-use protocol::Fence;
-use protocol::state::StepKind;
+use tenure_protocol::Fence;
+use tenure_state::StepKind;
 
 use super::{Step, Task};
 

@@ -5,20 +5,20 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{Origin, Request, RequestBody};
-use protocol::consensus::{self, Append, AppendReply, AppendVerdict, Snapshot};
-use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
-use protocol::effects::{Effects, Event, LocalInput};
-use protocol::image::{ImageWork, Message};
-use protocol::master;
-use protocol::message::Body;
-use protocol::profile::Profile;
-use protocol::replica::{Compaction, Config, Input, Replica, inspection};
-use protocol::state::{Command, Operation, Put, State};
-use protocol::types::{
+use tenure_protocol::client::{Origin, Request, RequestBody};
+use tenure_protocol::consensus::{self, Append, AppendReply, AppendVerdict, Snapshot};
+use tenure_protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
+use tenure_protocol::effects::{Effects, Event, LocalInput};
+use tenure_protocol::image::{ImageWork, Message};
+use tenure_protocol::master;
+use tenure_protocol::message::Body;
+use tenure_protocol::profile::Profile;
+use tenure_protocol::replica::{Compaction, Config, Input, Replica, inspection};
+use tenure_protocol::types::{
     ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Revision, Seq, SessionId,
 };
-use protocol::version::Version;
+use tenure_protocol::version::Version;
+use tenure_state::{Command, Operation, Put, State};
 
 use crate::replica::default_config;
 
@@ -250,7 +250,8 @@ impl Bench {
     pub(super) fn append(&mut self, from: u64, epoch: u64, places: RangeInclusive<u64>) {
         let epoch = Epoch(epoch);
         let commit = Index(*places.end());
-        let rise = Payload::Commands(protocol::wire::encode(&raises(), usize::MAX).expect("a small entry").into());
+        let rise =
+            Payload::Commands(tenure_protocol::wire::encode(&raises(), usize::MAX).expect("a small entry").into());
         let entry = |index| Entry {
             id: LogId { epoch, index: Index(index) },
             time: ClusterTime(index),

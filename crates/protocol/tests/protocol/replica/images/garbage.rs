@@ -2,10 +2,10 @@
 //! stop an intact fetch.
 
 use bytes::Bytes;
-use protocol::image::{Message, WANTED_MAX};
-use protocol::state::dice::Dice;
-use protocol::state::{ImageRestorer, State};
-use protocol::types::{Epoch, Index, LogId};
+use tenure_protocol::image::{Message, WANTED_MAX};
+use tenure_protocol::types::{Epoch, Index, LogId};
+use tenure_state::dice::Dice;
+use tenure_state::{ImageRestorer, State};
 
 use super::bench::{Bench, chunk, image, meta};
 

@@ -6,8 +6,8 @@ mod garbage;
 use std::time::Duration;
 
 use bench::{Bench, image, meta};
-use protocol::image::Message;
-use protocol::types::{Index, LogId, NodeId};
+use tenure_protocol::image::Message;
+use tenure_protocol::types::{Index, LogId, NodeId};
 
 /// The time for which a fetch counts as active after its last chunk.
 const RECENT: Duration = Duration::from_secs(2);

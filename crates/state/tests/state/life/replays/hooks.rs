@@ -1,7 +1,7 @@
 //! The permissions that hooks have and need, also when work runs again (N5, N8).
 
 use super::*;
-use state::access::{Access, ClientRole};
+use tenure_state::access::{Access, ClientRole};
 
 fn hook() -> TaskDefinition {
     TaskSpec::new("job-mail", "").into()

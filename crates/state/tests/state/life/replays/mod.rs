@@ -7,7 +7,7 @@ mod retention;
 mod sequences;
 
 use super::*;
-use state::bounds::{DEAD_KEEP, MIN_KEEP, STANDARD_KEEP};
+use tenure_state::bounds::{DEAD_KEEP, MIN_KEEP, STANDARD_KEEP};
 
 impl World {
     /// Grants the first attempt of a task, and ends it.

@@ -1,7 +1,7 @@
 //! The changes, the refusals and the portions of replays and retries.
 
 use super::*;
-use state::bounds::{MAX_KEEP, MAX_KIND, MAX_PAGE_BYTES, Quota};
+use tenure_state::bounds::{MAX_KEEP, MAX_KIND, MAX_PAGE_BYTES, Quota};
 
 fn all_changes() -> TaskChanges {
     with_fields!(TaskChanges {

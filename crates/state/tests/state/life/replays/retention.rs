@@ -1,7 +1,7 @@
 //! The records that outlast their retention period (D46).
 
 use super::*;
-use state::bounds::Quota;
+use tenure_state::bounds::Quota;
 
 const MOMENT: Duration = Duration::from_millis(1);
 
@@ -90,7 +90,7 @@ fn the_failures_of_one_team_do_not_evict_the_dead_tasks_of_another() {
     let dead = ["b", "a", "a", "a"].map(|kind| world.submit_dead(TaskSpec::new(kind, vec![0; 100_000])));
     world.idle(STANDARD_KEEP);
     world.reload();
-    let stats: state::archive::ArchiveStats = world.state.query(&Query::Archive).try_into().unwrap();
+    let stats: tenure_state::archive::ArchiveStats = world.state.query(&Query::Archive).try_into().unwrap();
     assert!(stats.dead_task_bytes > 400_000, "{stats:?}");
 
     world.state.parts_mut().tasks.evict_early(Quota(1_000_000), 500_000, world.now);

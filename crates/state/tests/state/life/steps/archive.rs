@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, BundleFiles, FileName, Unavailable};
-use state::bounds::Quota;
-use state::dice::Dice;
+use tenure_state::archive::{
+    ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, BundleFiles, FileName, Unavailable,
+};
+use tenure_state::bounds::Quota;
+use tenure_state::dice::Dice;
 
 use super::*;
 
@@ -461,7 +463,8 @@ fn old_results_give_way_before_their_index_fills_the_quota() {
 fn signal_ids_and_undelivered_signals_last_as_long_in_a_busy_cluster() {
     for mode in [ArchiveMode::Off, ArchiveMode::Eager] {
         let mut all = Archived::new(mode);
-        let webhook = state::SignalWithStart::new(with_key("ada").into(), "item".into(), "1".into(), "tea".into());
+        let webhook =
+            tenure_state::SignalWithStart::new(with_key("ada").into(), "item".into(), "1".into(), "tea".into());
         let send = |world: &mut World| {
             let answer = world.client(Operation::SignalWithStart(Box::new(webhook.clone())));
             Vec::<Submitted>::try_from(answer).unwrap()[0]
@@ -478,7 +481,7 @@ fn signal_ids_and_undelivered_signals_last_as_long_in_a_busy_cluster() {
         assert_eq!(send(&mut all.world), Submitted { task: id, fresh: false }, "{mode:?}");
         let reported = |all: &Archived| {
             let answer = all.world.state.query(&Query::UndeliveredSignals { prefix: String::new() });
-            Vec::<state::UndeliveredSignals>::try_from(answer).unwrap().len()
+            Vec::<tenure_state::UndeliveredSignals>::try_from(answer).unwrap().len()
         };
         all.pass(DAY - 2 * MINUTE);
         assert_eq!((all.world.state.task_stage(id), reported(&all)), (None, 1), "{mode:?}");

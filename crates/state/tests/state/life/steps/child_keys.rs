@@ -1,7 +1,7 @@
 //! The idempotency keys of children (W12), and the keys of undone work (W14).
 
 use super::*;
-use state::bounds::{MIN_KEEP, RETIRED_KEY_KEEP};
+use tenure_state::bounds::{MIN_KEEP, RETIRED_KEY_KEEP};
 
 impl World {
     fn child_key(&self, id: TaskId) -> String {

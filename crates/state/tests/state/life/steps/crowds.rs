@@ -1,7 +1,7 @@
 //! More sleepers and children than one command may handle (F28).
 
 use super::*;
-use state::bounds::MAX_EXPIRED_PER_COMMAND;
+use tenure_state::bounds::MAX_EXPIRED_PER_COMMAND;
 
 const COUNT: usize = 3_000;
 

@@ -1,7 +1,7 @@
 //! The edges of races and of the queue of signals (W16 to W18).
 
 use super::*;
-use state::bounds::{KEPT_SIGNAL_IDS, MAX_QUEUED_SIGNALS, MAX_SOURCES, MAX_STEP_VALUE, MAX_STEP_VALUES};
+use tenure_state::bounds::{KEPT_SIGNAL_IDS, MAX_QUEUED_SIGNALS, MAX_SOURCES, MAX_STEP_VALUE, MAX_STEP_VALUES};
 
 #[test]
 fn the_sources_of_a_race_are_few_and_distinct() {

@@ -1,7 +1,7 @@
 //! The edges of the children that a replay continues (W9).
 
 use super::*;
-use state::bounds::MIN_KEEP;
+use tenure_state::bounds::MIN_KEEP;
 
 impl World {
     /// Submits a part of the step `pack` with these inputs, and returns the new children.
@@ -166,7 +166,7 @@ fn failed_children_that_the_task_has_handled_continue_only_if_the_replay_names_t
     let second = world.replay(dead);
     world.end(second, failed("no", false));
 
-    let mut request = state::Replay::new(vec![second], [task().kind].into(), state::ReplayChoice::Named);
+    let mut request = tenure_state::Replay::new(vec![second], [task().kind].into(), tenure_state::ReplayChoice::Named);
     request.kept_steps.push("pack".into());
     world.client(Operation::Replay(Box::new(request)));
     let third = world.submitted()[0];

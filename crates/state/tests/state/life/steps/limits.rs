@@ -1,7 +1,7 @@
 //! The limits of steps, and the other refusals. A refused operation changes no task.
 
 use super::*;
-use state::bounds::{
+use tenure_state::bounds::{
     MAX_CHILDREN, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_TREE_LEVELS, MAX_UNDO, MAX_WAIT,
 };
 

@@ -1,7 +1,7 @@
 //! Parents and children in the search for tasks, and in the history.
 
 use super::*;
-use state::task_history::HistorySearch;
+use tenure_state::task_history::HistorySearch;
 
 /// Reads all pages of a search, each with one task.
 fn all_found(world: &World, search: TaskSearch) -> Vec<TaskId> {

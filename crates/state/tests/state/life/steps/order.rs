@@ -1,6 +1,6 @@
 //! Tests of the query for the steps that a worker lacks (W23).
 
-use state::{NewSteps, StepCursor};
+use tenure_state::{NewSteps, StepCursor};
 
 use super::*;
 
@@ -52,7 +52,7 @@ fn small_children_come_with_their_step() {
 
 #[test]
 fn no_text_makes_the_parser_of_cursors_panic() {
-    let dice = &mut state::dice::Dice(7);
+    let dice = &mut tenure_state::dice::Dice(7);
     for _ in 0..2_000 {
         let text: String =
             (0..dice.below(24)).map(|_| ['0', '9', 'f', '-', '+', 'é'][dice.below(6) as usize]).collect();

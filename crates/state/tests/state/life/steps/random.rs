@@ -3,9 +3,9 @@
 //! After each command, all indexes must follow from the records. In the end, no task and no step may be left.
 
 use super::*;
-use state::bounds::{MIN_KEEP, NEED_BYTES};
-use state::coverage::sized;
-use state::dice::Dice;
+use tenure_state::bounds::{MIN_KEEP, NEED_BYTES};
+use tenure_state::coverage::sized;
+use tenure_state::dice::Dice;
 
 #[test]
 fn no_order_of_operations_breaks_an_index_or_leaves_a_row() {
@@ -70,7 +70,7 @@ fn draw_order(world: &World, id: TaskId, dice: &mut Dice) -> Operation {
             let mut task = draw_task(dice);
             task.spec.once_key = Some(format!("user-{}", dice.below(2)));
             let (name, signal) = (draw_name(dice).into(), dice.below(9).to_string());
-            Operation::SignalWithStart(Box::new(state::SignalWithStart::new(task, name, signal, "value".into())))
+            Operation::SignalWithStart(Box::new(tenure_state::SignalWithStart::new(task, name, signal, "value".into())))
         }
         2 => step(draw_name(dice), StepAction::Skip),
         3 => step(draw_name(dice), StepAction::Signal(draw_name(dice).into())),

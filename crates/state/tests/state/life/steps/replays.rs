@@ -1,7 +1,7 @@
 //! The steps that replays and the retries of jobs take over (W9).
 
 use super::*;
-use state::bounds::MIN_KEEP;
+use tenure_state::bounds::MIN_KEEP;
 
 impl World {
     pub(super) fn try_replay(&mut self, dead: TaskId) -> Answer {

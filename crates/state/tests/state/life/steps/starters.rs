@@ -1,6 +1,6 @@
 //! Tests of signals that start tasks, beside plain submissions with the same key (W24).
 
-use state::SignalWithStart;
+use tenure_state::SignalWithStart;
 
 use super::*;
 
@@ -60,7 +60,9 @@ fn a_new_submission_does_not_supersede_a_dead_task_with_signals() {
     let mut world = limited();
     let reported = |world: &World| {
         let answer = world.state.query(&Query::UndeliveredSignals { prefix: String::new() });
-        Vec::from_iter(Vec::<state::UndeliveredSignals>::try_from(answer).unwrap().into_iter().map(|it| it.example))
+        Vec::from_iter(
+            Vec::<tenure_state::UndeliveredSignals>::try_from(answer).unwrap().into_iter().map(|it| it.example),
+        )
     };
     let spec = keyed(&task().kind);
     let (dead, _) = only(send(&mut world, spec.clone(), "1"));
@@ -68,8 +70,8 @@ fn a_new_submission_does_not_supersede_a_dead_task_with_signals() {
     world.finish(dead, fence, failed("no", false));
     assert_eq!(reported(&world), [dead]);
     let answer = world.client(Operation::Submit(vec![spec]));
-    let code = state::RefusalCode::KEY_WITH_SIGNALS;
-    assert!(matches!(&answer, Answer::Refused(state::Refused::Coded(why)) if why.code == code), "{answer:?}");
+    let code = tenure_state::RefusalCode::KEY_WITH_SIGNALS;
+    assert!(matches!(&answer, Answer::Refused(tenure_state::Refused::Coded(why)) if why.code == code), "{answer:?}");
     assert_eq!(world.details(dead).replay, None);
     assert_eq!(reported(&world), [dead]);
 }

@@ -1,7 +1,7 @@
 //! Tasks that sleep or pause: their snapshots, their successors, their dates and their counts.
 
 use super::*;
-use state::bounds::STEP_PAUSE;
+use tenure_state::bounds::STEP_PAUSE;
 
 #[test]
 fn a_sleeper_with_a_limit_and_a_deadline_survives_a_snapshot() {

@@ -1,7 +1,7 @@
 //! The losers that a step keeps of its race (W28).
 
-use state::bounds::MAX_LOSERS;
-use state::{NewSteps, StepCursor};
+use tenure_state::bounds::MAX_LOSERS;
+use tenure_state::{NewSteps, StepCursor};
 
 use super::*;
 
@@ -211,7 +211,7 @@ fn a_wait_keeps_a_winner_whose_failure_the_task_has_handled() {
         let live @ (id, fence) = with_failed_winner(&mut world);
         world.store(live, "alert");
         world.finish(id, fence, failed("no", false));
-        let mut request = state::Replay::new(vec![id], [task().kind].into(), state::ReplayChoice::Named);
+        let mut request = tenure_state::Replay::new(vec![id], [task().kind].into(), tenure_state::ReplayChoice::Named);
         request.kept_steps.extend(named.iter().map(|name| (*name).to_owned()));
         world.client(Operation::Replay(Box::new(request)));
         assert_eq!(ended(&world, world.submitted()[0]), kept);
