@@ -1,7 +1,7 @@
 //! A bank of durable actors: each transfer happens once, although the master is killed in the middle of them.
 //!
 //! ```text
-//! cargo run -p tenure --example bank
+//! cargo run --example bank
 //! ```
 
 use std::time::Duration;

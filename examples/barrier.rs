@@ -2,7 +2,7 @@
 //! finished.
 //!
 //! ```text
-//! cargo run -p tenure --example barrier
+//! cargo run --example barrier
 //! ```
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! one of the nodes in the middle, and still gets every result.
 //!
 //! ```text
-//! cargo run -p tenure --example cluster
+//! cargo run --example cluster
 //! ```
 
 use std::net::TcpListener;

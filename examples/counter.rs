@@ -1,7 +1,7 @@
 //! A counter: each client gets its own block of ids, and an addition that is sent twice counts once.
 //!
 //! ```text
-//! cargo run -p tenure --example counter
+//! cargo run --example counter
 //! ```
 
 use std::time::Duration;

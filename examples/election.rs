@@ -2,7 +2,7 @@
 //! lead.
 //!
 //! ```text
-//! cargo run -p tenure --example election
+//! cargo run --example election
 //! ```
 
 use std::pin::pin;

@@ -2,7 +2,7 @@
 //! holds no slot while it waits, so one slot is enough for all.
 //!
 //! ```text
-//! cargo run -p tenure --example fan_out
+//! cargo run --example fan_out
 //! ```
 
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! ends.
 //!
 //! ```text
-//! cargo run -p tenure --example group
+//! cargo run --example group
 //! ```
 
 use std::pin::pin;

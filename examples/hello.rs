@@ -1,7 +1,7 @@
 //! The smallest complete program: one node, one task type, one result.
 //!
 //! ```text
-//! cargo run -p tenure --example hello
+//! cargo run --example hello
 //! ```
 
 use tenure::prelude::*;

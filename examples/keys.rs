@@ -1,7 +1,7 @@
 //! Keys and revisions: several writers increment one number, and no increment is lost.
 //!
 //! ```text
-//! cargo run -p tenure --example keys
+//! cargo run --example keys
 //! ```
 
 use tenure::prelude::*;

@@ -2,7 +2,7 @@
 //! cannot change the number any more.
 //!
 //! ```text
-//! cargo run -p tenure --example lock
+//! cargo run --example lock
 //! ```
 
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //! job was recorded exactly once. With a number from 1 to 3, it runs one of the processes.
 //!
 //! ```text
-//! cargo run -p tenure --example master_worker
+//! cargo run --example master_worker
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

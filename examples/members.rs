@@ -2,7 +2,7 @@
 //! the node's session.
 //!
 //! ```text
-//! cargo run -p tenure --example members
+//! cargo run --example members
 //! ```
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Metadata: a key that ends with its session, a transaction, and a watch that reports all changes.
 //!
 //! ```text
-//! cargo run -p tenure --example metadata
+//! cargo run --example metadata
 //! ```
 
 use std::time::Duration;

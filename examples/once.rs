@@ -2,7 +2,7 @@
 //! process gets its result.
 //!
 //! ```text
-//! cargo run -p tenure --example once
+//! cargo run --example once
 //! ```
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! returns to its place.
 //!
 //! ```text
-//! cargo run -p tenure --example queue
+//! cargo run --example queue
 //! ```
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A semaphore: six jobs, of which at most two run at the same time in the whole cluster.
 //!
 //! ```text
-//! cargo run -p tenure --example semaphore
+//! cargo run --example semaphore
 //! ```
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A session: its keys and locks end with it, and its owner is notified.
 //!
 //! ```text
-//! cargo run -p tenure --example session
+//! cargo run --example session
 //! ```
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A sharded consumer: processes share the partitions of a stream, and each record counts once.
 //!
 //! ```text
-//! cargo run -p tenure --example shards
+//! cargo run --example shards
 //! ```
 
 use std::future::ready;

@@ -1,7 +1,7 @@
 //! A singleton: an ordinary ractor actor that runs once in the cluster, and moves when its node stops.
 //!
 //! ```text
-//! cargo run -p tenure --example singleton
+//! cargo run --example singleton
 //! ```
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A watch: first the current keys, then every change in order and without gaps, with the reason for each removal.
 //!
 //! ```text
-//! cargo run -p tenure --example watch
+//! cargo run --example watch
 //! ```
 
 use std::time::Duration;

@@ -49,10 +49,7 @@ impl Program {
         let mut command = Command::new(&program);
         command.current_dir(home).stdin(Stdio::null()).stdout(both.0).stderr(both.1);
         let child = command.spawn().unwrap_or_else(|error| {
-            panic!(
-                "{}: {error}; `cargo test` builds it, and so does `cargo build -p tenure --examples`",
-                program.display()
-            )
+            panic!("{}: {error}; `cargo test` builds it, and so does `cargo build --examples`", program.display())
         });
         Self { name, child, told }
     }

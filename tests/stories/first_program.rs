@@ -31,14 +31,12 @@ fn from_an_empty_crate_to_the_first_result() {
 }
 
 #[test]
-fn the_manual_and_the_example_share_one_recipe_that_leaves_out_the_command_line() {
-    let (guide, service) =
-        (include_str!("../../docs/guide/languages/rust.md"), include_str!("../../examples/service/Cargo.toml"));
-    assert!(guide.contains(recommended_profile()) && service.contains(recommended_profile()));
+fn the_readme_and_the_guide_share_one_recipe_that_leaves_out_the_command_line() {
+    let guide = include_str!("../../docs/guide/languages/rust.md");
+    assert!(guide.contains(recommended_profile()));
     for page in [include_str!("../../README.md"), guide] {
         assert!(page.contains("cargo add --path ../tenure/node --no-default-features"));
     }
-    assert!(service.contains(r#"tenure = { path = "../../node", default-features = false }"#));
 
     let mut tree = std::process::Command::new(env!("CARGO"));
     tree.args(["tree", "--frozen", "--package=tenure", "--no-default-features", "--edges=normal", "--prefix=none"]);

@@ -20,18 +20,6 @@ impl Crate {
         empty.locked()
     }
 
-    /// Copies a crate that is in the workspace's directory but not a part of the workspace, and depends on
-    /// `../../node`.
-    pub fn copy(home: &Path, folder: &str) -> Self {
-        let (from, to) = (workspace().join(folder), home.join("copy"));
-        std::fs::create_dir_all(to.join("src")).expect("the folder is ours");
-        let manifest = read(&from.join("Cargo.toml")).replace("../../node", env!("CARGO_MANIFEST_DIR"));
-        let copy = Self(to);
-        copy.write("Cargo.toml", &manifest);
-        copy.write("src/main.rs", &read(&from.join("src/main.rs")));
-        copy.locked()
-    }
-
     /// Uses the dependency versions of the workspace, which are downloaded already.
     fn locked(self) -> Self {
         self.write("Cargo.lock", &read(&workspace().join("Cargo.lock")));
@@ -60,7 +48,7 @@ impl Crate {
 }
 
 /// Returns the build directory of all crates.
-pub fn target() -> &'static Path {
+fn target() -> &'static Path {
     Path::new(BINARY).ancestors().nth(2).expect("the binary lies in target/debug")
 }
 

@@ -1,36 +1,24 @@
-//! Story of a service that embeds Tenure, the crate `examples/service`. Three copies make 200 thumbnails, and one copy
+//! Story of a service that embeds Tenure, `examples/service`. Three copies make 200 thumbnails, and one copy
 //! is killed in the middle. No thumbnail may be missing or counted twice.
 //!
 //! Sessions last for an hour here. So if something is free soon after the kill, another copy has noticed the end of the
 //! process.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tenure::testing::ProcessCluster;
 use tenure::{Error, TaskSpec};
 
 use super::examples::example;
-use super::outside::{Crate, target};
-use crate::support::{Turn, is_long, runtime};
+use crate::support::{Turn, runtime};
 
 #[test]
 fn a_service_loses_a_copy_and_no_job() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
-    runtime().block_on(story(&program(home.path()), home.path()));
-}
-
-/// Returns the program of the service. The full test builds it as a crate of its own, and the quick one takes the
-/// example that the workspace builds from the same file.
-fn program(home: &Path) -> PathBuf {
-    if is_long() {
-        Crate::copy(home, "examples/service").build("build", &[]);
-        target().join("debug/thumbnails")
-    } else {
-        example("thumbnails")
-    }
+    runtime().block_on(story(&example("thumbnails"), home.path()));
 }
 
 async fn story(program: &Path, home: &Path) {

@@ -2,7 +2,7 @@
 //! SIGKILL in the code of each step and after each step. All results are right, and no stored step runs again.
 //!
 //! ```text
-//! cargo run -p tenure --example workflows
+//! cargo run --example workflows
 //! ```
 
 mod ledger;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! export TENURE_JOIN=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
-//! TENURE_LISTEN=127.0.0.1:7401 TENURE_DATA=data-1 cargo run     # copies 2 and 3 in two other terminals
+//! TENURE_LISTEN=127.0.0.1:7401 TENURE_DATA=data-1 cargo run --example thumbnails   # and so on for 2 and 3
 //! ```
 //!
 //! | what the service needs | what it uses |
