@@ -1,7 +1,8 @@
 """A service that can meet every situation of a chaos test, and notes what it has met in keys under ``met/``.
 
-With the argument ``serve``, this file is the service. With any other, it runs the default schedule against it, which
-takes three minutes: ``clients/python/test faults/everything.py``.
+With the argument ``serve``, this file is the service. With any other, it runs two schedules against it, which takes
+five minutes: ``clients/python/test faults/everything.py``. The service takes 20 orders per second however slow its
+nodes are, so nothing else may run on the machine.
 """
 
 from __future__ import annotations
@@ -14,9 +15,13 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import tenure
 from tenure import testing
+
+sys.path.append(str(Path(__file__).parents[1]))
+from waiting import until
 
 
 def note(experience: str) -> None:
@@ -109,6 +114,16 @@ def experiences(cluster: testing.Cluster) -> set[str]:
     return {name for name in names if cluster.kv.get(f"met/{name}")}
 
 
+def check_first_pauses() -> None:
+    """The first pauses take the leadership round, and cost leases and changes."""
+    with running() as cluster:
+        until(cluster.election("boss").leader)
+        faults = cluster.faults.run(workload(cluster), concurrency=4, duration=0, faults=["pause"])
+        assert {node for fault in faults for node in fault.nodes} == {0, 1, 2}
+        assert cluster.faults.situations == ["paused-holder", "returning-leader", "lost-lease", "watch-gap"]
+        until(lambda: {"resynced", "led-again"} <= experiences(cluster))
+
+
 def check_default_run() -> None:
     with running() as cluster:
         began = time.monotonic()
@@ -119,4 +134,8 @@ def check_default_run() -> None:
 
 
 if __name__ == "__main__":
-    (serve if sys.argv[1:] == ["serve"] else check_default_run)()
+    if sys.argv[1:] == ["serve"]:
+        serve()
+    else:
+        check_first_pauses()
+        check_default_run()

@@ -176,11 +176,3 @@ class Programs(unittest.TestCase):
         fails = self.assertRaisesRegex(tenure.TenureError, "no copy has connected to the proxy in UNUSED")
         with testing.cluster(program=["sleep", "600"], proxies={"UNUSED": "127.0.0.1:1"}) as cluster, fails:
             cluster.faults.run(lambda _: time.sleep(0.01), duration=0, faults=["proxy-reset"])
-
-    def test_the_first_pauses_take_the_leadership_round_and_cost_leases_and_changes(self) -> None:
-        with everything.running() as cluster:
-            until(cluster.election("boss").leader)
-            faults = cluster.faults.run(everything.workload(cluster), concurrency=4, duration=0, faults=["pause"])
-            assert {node for fault in faults for node in fault.nodes} == {0, 1, 2}
-            assert cluster.faults.situations == ["paused-holder", "returning-leader", "lost-lease", "watch-gap"]
-            until(lambda: {"resynced", "led-again"} <= everything.experiences(cluster))
