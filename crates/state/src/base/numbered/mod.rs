@@ -44,6 +44,9 @@ use crate::{Refusal, RefusalCode, Refused};
 
 /// Declares a record. Its required fields never change. Each further field has a number that is never used again, and a
 /// type with a default. A field that is newer than the floor also names its cluster version.
+///
+/// A second declaration, `pub struct Part in part { … }`, groups some numbered fields in the record's field `part`.
+/// They are encoded as if they were the record's own, so the two structs share their numbers.
 macro_rules! numbered {
     (
         $(#[$attribute:meta])*
@@ -52,26 +55,55 @@ macro_rules! numbered {
         } and {
             $($(#[$doc:meta])* $number:literal $(, $since:ident)? => $field_visibility:vis $field:ident: $type:ty,)*
         }
+        $(
+            $(#[$part_attribute:meta])*
+            pub struct $part_name:ident in $part:ident {
+                $(
+                    $(#[$part_doc:meta])*
+                    $part_number:literal $(, $part_since:ident)? => pub $part_field:ident: $part_type:ty,
+                )*
+            }
+        )?
     ) => {
         $(#[$attribute])*
         #[non_exhaustive]
         $visibility struct $name {
             $($(#[$required_doc])* $required_visibility $required: $required_type,)*
             $($(#[$doc])* $field_visibility $field: $type,)*
+            $(
+                #[doc = concat!("Its [`", stringify!($part_name), "`].")]
+                pub $part: $part_name,
+            )?
             pub(crate) unknown: $crate::numbered::Fields,
         }
+
+        $(
+            $(#[$part_attribute])*
+            pub struct $part_name {
+                $($(#[$part_doc])* pub $part_field: $part_type,)*
+            }
+        )?
 
         impl $name {
             /// Returns a record whose numbered fields have their defaults.
             #[must_use]
             $visibility fn new($($required: $required_type),*) -> Self {
-                Self { $($required,)* $($field: Default::default(),)* unknown: Default::default() }
+                Self {
+                    $($required,)*
+                    $($field: Default::default(),)*
+                    $($part: Default::default(),)?
+                    unknown: Default::default(),
+                }
             }
 
             /// Adds a sample of each numbered field to the golden bytes.
             #[inline]
             pub(crate) fn check_fields(forms: &mut $crate::forms::Forms) {
                 $(forms.check::<$type>(concat!(stringify!($name), ".", $number, ".", stringify!($field)));)*
+                $($(
+                    let name = concat!(stringify!($name), ".", $part_number, ".", stringify!($part_field));
+                    forms.check::<$part_type>(name);
+                )*)?
             }
         }
 
@@ -80,21 +112,31 @@ macro_rules! numbered {
             fn version_of(number: u16) -> Option<$crate::version::Version> {
                 match number {
                     $($number => Some($crate::version::Version::FLOOR$(.max($crate::version::Version::$since))?),)*
+                    $($($part_number => {
+                        Some($crate::version::Version::FLOOR$(.max($crate::version::Version::$part_since))?)
+                    })*)?
                     _ => None,
                 }
             }
 
             fn fields(&self) -> $crate::numbered::Fields {
-                self.unknown.clone()$(.with($number, &self.$field))*
+                self.unknown.clone()
+                    $(.with($number, &self.$field))*
+                    $($(.with($part_number, &self.$part.$part_field))*)?
             }
 
             fn field_numbers(&self) -> impl Iterator<Item = u16> {
-                let known: [Option<u16>; _] = [$($crate::numbered::is_set(&self.$field).then_some($number)),*];
+                let known: [Option<u16>; _] = [
+                    $($crate::numbered::is_set(&self.$field).then_some($number),)*
+                    $($($crate::numbered::is_set(&self.$part.$part_field).then_some($part_number),)*)?
+                ];
                 known.into_iter().flatten().chain(self.unknown.numbers())
             }
 
             fn fields_size(&self) -> usize {
-                self.unknown.size() $(+ $crate::numbered::field_size(&self.$field))*
+                self.unknown.size()
+                    $(+ $crate::numbered::field_size(&self.$field))*
+                    $($(+ $crate::numbered::field_size(&self.$part.$part_field))*)?
             }
         }
 
@@ -109,7 +151,14 @@ macro_rules! numbered {
                 // Decode the whole list, and take each known field out of it. The unknown ones remain.
                 let ($($required,)* mut unknown,): ($($required_type,)* $crate::numbered::Fields,) =
                     serde::Deserialize::deserialize(deserializer)?;
-                Ok(Self { $($required,)* $($field: unknown.take($number).map_err(serde::de::Error::custom)?,)* unknown })
+                Ok(Self {
+                    $($required,)*
+                    $($field: unknown.take($number).map_err(serde::de::Error::custom)?,)*
+                    $($part: $part_name {
+                        $($part_field: unknown.take($part_number).map_err(serde::de::Error::custom)?,)*
+                    },)?
+                    unknown,
+                })
             }
         }
     };

@@ -24,6 +24,22 @@ numbered! {
     }
 }
 
+numbered! {
+    #[derive(Debug, PartialEq)]
+    struct Grouped {
+        id: u64,
+    } and {
+        2 => name: String,
+    }
+
+    /// The field that `Late` has added.
+    #[derive(Debug, Default, PartialEq)]
+    pub struct Needs in needs {
+        /// The memory.
+        1, NEWEST => pub memory: Option<u64>,
+    }
+}
+
 fn bytes(value: &impl Serialize) -> Vec<u8> {
     wire::encode(value, 1_000).unwrap()
 }
@@ -41,6 +57,14 @@ fn a_new_field_changes_nothing_until_it_is_set() {
         [Late::new(7), unused, late()].map(|it| it.fields_since()),
         [Version::FLOOR, Version::FLOOR, Version::NEWEST]
     );
+}
+
+#[test]
+fn the_fields_of_a_part_are_encoded_as_the_records_own() {
+    let grouped = Grouped { name: "a".into(), needs: Needs { memory: Some(0) }, ..Grouped::new(7) };
+    assert_eq!(bytes(&grouped), bytes(&late()));
+    assert_eq!((grouped.fields_size(), grouped.fields_since()), (late().fields_size(), Version::NEWEST));
+    assert_eq!(wire::decode(&bytes(&late()), 100), Ok(grouped));
 }
 
 #[test]
