@@ -191,8 +191,8 @@ pub use self::tasks::{
     AttemptReport, Decline, Delivery, FailureCause, FailureHistory, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine,
     KindView, Limit, LimitOperation, LimitView, LimitWait, Options, Outcome, PackedOptions, PlanView, Progress, Purge,
     QueuePosition, Rate, ReleaseCause, Replay, ReplayChoice, Replayed, Requirements, ReturnedTasks, Runner, Site,
-    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskOutcome, TaskPart, TaskPlan,
-    TaskQueue, TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
+    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFacts, TaskFilter, TaskLimits, TaskOutcome, TaskPart,
+    TaskPlan, TaskQueue, TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;

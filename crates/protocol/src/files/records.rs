@@ -86,7 +86,7 @@ mod tests {
         let is_evictable = |stage, is_lingering| {
             let (mut task, mut records) =
                 (TaskDetails::new(TaskId(1), stage, TaskSpec::new(EXEC, "").into()), FileRecords::default());
-            task.definition.options.is_lingering = is_lingering;
+            task.definition.options.facts.is_lingering = is_lingering;
             records.add_task(&task);
             records.tasks[&TaskId(1)].is_evictable
         };

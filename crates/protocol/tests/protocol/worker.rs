@@ -9,7 +9,7 @@ use tenure_protocol::message::Body;
 use tenure_protocol::profile::{Profile, shortened};
 use tenure_protocol::types::{Attempt, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use tenure_protocol::worker::*;
-use tenure_state::{Begun, Delivery, Depth, GpuSet, Options, Outcome, Refused, WorkerOffer};
+use tenure_state::{Begun, Delivery, Depth, GpuSet, Options, Outcome, Refused, TaskFacts, WorkerOffer};
 
 const OWN: NodeId = NodeId(1);
 const MASTER: NodeId = NodeId(2);
@@ -638,10 +638,14 @@ fn a_draining_worker_with_a_waiting_parent_starts_a_child_and_no_hook() {
     bench.step(Input::Lend { fence: Fence(1), loan: Loan::ToChildren });
     bench.step(Input::Drain);
     for (fence, depth) in [(2, Depth::HOOK), (3, Depth::TOP.below())] {
-        let options = tenure_state::with_fields!(Options { depth, ..Options::new() }).into();
+        let options = at_depth(depth).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 3].map(Fence));
+}
+
+fn at_depth(depth: Depth) -> Options {
+    tenure_state::with_fields!(Options { facts: TaskFacts { depth, ..TaskFacts::default() }, ..Options::new() })
 }
 
 #[test]
@@ -649,7 +653,7 @@ fn one_hook_starts_beyond_the_slots() {
     let mut bench = Bench::welcome();
     (1..=3).for_each(|fence| bench.dispatch(fence));
     for fence in [4, 5] {
-        let options = tenure_state::with_fields!(Options { depth: Depth::HOOK, ..Options::new() }).into();
+        let options = at_depth(Depth::HOOK).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 2, 4].map(Fence));
@@ -760,7 +764,7 @@ fn a_grant_for_a_taken_gpu_goes_back_and_the_offer_lists_that_gpu_until_it_is_fr
     let second = GpuSet::from_iter([1]);
     let options = tenure_state::with_fields!(Options {
         resources: [("gpus", 1)].into_iter().collect(),
-        granted_gpus: [(1, second)].into(),
+        facts: TaskFacts { granted_gpus: [(1, second)].into(), ..TaskFacts::default() },
         ..Options::new()
     });
     for fence in [1, 2] {

@@ -150,25 +150,25 @@ impl TaskCx {
         let cluster: Arc<str> = cluster.into();
 
         // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
-        let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
+        let child_key = run.options.facts.child_key.as_ref().map(|child| child.text(&cluster));
         let key_or_default =
             |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
         // A replay has the key of its original, unless steps were undone.
-        let original = run.options.resumes.as_ref().filter(|_| run.options.inherits_key);
+        let original = run.options.facts.resumes.as_ref().filter(|_| run.options.facts.inherits_key);
         let inherited_key = original.map(|first| key_or_default(first.once_key.as_deref(), first.task));
         let given_key = child_key.or(inherited_key).or_else(|| grant.once_key.clone());
 
         // `resumes` names an earlier task whose step keys this task reuses, for example the original of a replay.
         // `key_round` counts the earlier tasks with this key whose steps were undone. Undone work must be done again,
         // and so must the work of a restarted task, so in both cases a suffix makes the keys of the steps new.
-        let inherited_prefix = run.options.resumes.as_ref().map(|earlier| {
+        let inherited_prefix = run.options.facts.resumes.as_ref().map(|earlier| {
             let key = key_or_default(earlier.once_key.as_deref(), earlier.task);
-            match run.options.key_round {
+            match run.options.facts.key_round {
                 0 => key,
                 round => format!("{key}/redo-{round}"),
             }
         });
-        let step_key_prefix = match run.options.restarts {
+        let step_key_prefix = match run.options.facts.restarts {
             0 => inherited_prefix,
             restarts => {
                 let key = inherited_prefix.unwrap_or_else(|| key_or_default(given_key.as_deref(), grant.attempt.task));
@@ -201,21 +201,22 @@ impl TaskCx {
             allocation: Allocation::clone(&run.allocation),
             is_member: run
                 .options
+                .facts
                 .job
                 .as_ref()
-                .is_some_and(|job| !run.options.is_child || job.number > CHILDREN_WITH_LARGE_RESULTS),
-            has_steps: run.options.has_steps,
-            is_child: run.options.is_child,
-            undoes_step: run.options.undoes_step,
-            was_paused: run.options.was_paused,
-            has_crashed: run.options.has_crashed,
-            undone_step: run.options.undone_step.clone(),
+                .is_some_and(|job| !run.options.facts.is_child || job.number > CHILDREN_WITH_LARGE_RESULTS),
+            has_steps: run.options.facts.has_steps,
+            is_child: run.options.facts.is_child,
+            undoes_step: run.options.facts.undoes_step,
+            was_paused: run.options.facts.was_paused,
+            has_crashed: run.options.facts.has_crashed,
+            undone_step: run.options.facts.undone_step.clone(),
             // A timeout of zero means that there is no limit.
             time_limit: Some(grant.timeout).filter(|it| !it.is_zero()).and_then(|it| Instant::now().checked_add(it)),
             may_repeat: grant.delivery != Delivery::AtMostOnce,
             may_pass_on: run.options.may_be_passed_on(grant.session),
             uploads: run.options.uploads.clone(),
-            restarts: run.options.restarts,
+            restarts: run.options.facts.restarts,
             lease: None,
             ending: ending.into(),
             shared,

@@ -76,7 +76,9 @@ pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result
     // Tasks without descendants are removed together at the end. Any other root is removed alone, because its
     // descendants are removed only if the root itself was still in the archive.
     let (mut count, mut childless) = (0, Vec::new());
-    for TaskFamily { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
+    for TaskFamily { root, descendants } in
+        families(client, tasks, |task| !task.definition.options.facts.is_child).await?
+    {
         if descendants.is_empty() {
             childless.push(root);
         } else if remove(client, &[root]).await? > 0 {

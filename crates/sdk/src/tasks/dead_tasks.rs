@@ -236,5 +236,5 @@ async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskVie
 /// Returns true if a dead task was not replayed, and is not the child of a step.
 #[must_use]
 pub fn is_listed(task: &TaskDetails) -> bool {
-    task.replay.is_none() && !task.definition.options.is_child
+    task.replay.is_none() && !task.definition.options.facts.is_child
 }

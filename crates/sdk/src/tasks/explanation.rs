@@ -171,7 +171,7 @@ impl ExplanationFacts {
 
     /// Returns true if a step of another task owns this one.
     fn is_child(&self) -> bool {
-        self.details.definition.options.is_child
+        self.details.definition.options.facts.is_child
     }
 
     /// Returns a clause that says why no retry followed the last failure, or an empty string.
@@ -303,7 +303,7 @@ impl ExplanationFacts {
     /// Returns the reason why the job of the task holds it back.
     fn held_by_job(&self) -> Option<Reason> {
         let known = &self.details;
-        let job = known.definition.options.job.as_ref();
+        let job = known.definition.options.facts.job.as_ref();
         if known.is_job_paused {
             let name = job.map_or_else(|| "NAME".to_owned(), |job| quoted(&job.name));
             return Some(reason(ReasonCode::Paused, format!("its job is paused; use `tenure job resume {name}`")));

@@ -109,7 +109,7 @@ pub fn why_lost(task: &TaskView) -> Option<String> {
 /// Returns the reason why a task is held, if it is.
 #[must_use]
 pub fn reason(task: &TaskDetails) -> Option<&'static str> {
-    task.is_held.then_some(if task.definition.options.undoes_step { HELD_UNDO } else { HELD })
+    task.is_held.then_some(if task.definition.options.facts.undoes_step { HELD_UNDO } else { HELD })
 }
 
 /// The state of a held task, in words.

@@ -54,8 +54,9 @@ pub async fn replay(
     let repeated_steps = if is_needed { wanted.repeated_steps.as_slice() } else { &[] };
     // Put each task after its dependencies. A task depends only on older tasks, so the ids give that order. A dead task
     // that is itself a replay has a later id, so it is sorted by the id of its original task (`origin`).
-    known
-        .sort_by_key(|dead| (dead.definition.options.origin.as_ref().map_or(dead.task, |first| first.task), dead.task));
+    known.sort_by_key(|dead| {
+        (dead.definition.options.facts.origin.as_ref().map_or(dead.task, |first| first.task), dead.task)
+    });
     known.dedup_by_key(|dead| dead.task);
     let mut results = BTreeMap::new();
     // `MAX_FORGOTTEN` is the number of dead tasks that one command may remove, so it also bounds a request. The span
@@ -139,7 +140,7 @@ pub struct Preview {
 pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySettings) -> Result<Preview, Error> {
     let mut preview = Preview::default();
     // Only workflows are examined that have no replay yet and are not children of another task.
-    for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
+    for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.facts.is_child) {
         let steps = steps_without_values(client, dead.task).await?;
         preview.failed_undos.extend(failed_undos_of(dead.task, &steps));
 

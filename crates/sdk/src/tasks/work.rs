@@ -89,7 +89,7 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     // A lingering record is retained only for a replay, and has released its key. So a later task may have used the key
     // since.
-    if task.definition.options.is_lingering {
+    if task.definition.options.facts.is_lingering {
         return false;
     }
     // While a task holds the key, no later task can take it. A replay is found without holding the key.
@@ -124,7 +124,7 @@ mod tests {
             assert!(!is_newest(&task, "order"), "a replay does not hold the key");
             task.definition.spec.once_key = Some("order".into());
             assert!(is_newest(&task, "order"));
-            task.definition.options.is_lingering = true;
+            task.definition.options.facts.is_lingering = true;
             assert!(!is_newest(&task, "order"));
         }
     }

@@ -178,19 +178,23 @@ impl Access {
         }
         self.hide(&mut task.spec.kind);
         self.hide_once_key(&mut task.spec.once_key);
-        task.options.origin.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
-        task.options.resumes.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
+        task.options.facts.origin.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
+        task.options.facts.resumes.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
         self.hide_in_limits(&mut task.plan.limits);
         // A child's tenant is inherited from its parent, or names the task type of an ancestor. So it may reveal a name
         // of another team.
-        let is_child = task.options.is_child;
+        let is_child = task.options.facts.is_child;
         task.options.tenant.take_if(|tenant| is_child && !self.covers(tenant));
-        if let Some(job) = task.options.job.as_mut().filter(|job| !self.covers(&job.name)) {
+        if let Some(job) = task.options.facts.job.as_mut().filter(|job| !self.covers(&job.name)) {
             // A tenant with the job's name would reveal that name.
             task.options.tenant.take_if(|tenant| *tenant == job.name);
             self.hide(&mut job.name);
         }
-        task.options.schedule.iter_mut().chain(&mut task.options.replayed_schedule).for_each(|name| self.hide(name));
+        task.options
+            .schedule
+            .iter_mut()
+            .chain(&mut task.options.facts.replayed_schedule)
+            .for_each(|name| self.hide(name));
         task.options.on_failure.iter_mut().for_each(|hook| hook.edit(|task| self.hide_in_task(task)));
         // If the task is a hook, `hook_for` describes the failure that it reports.
         if let Some(notice) = task.options.hook_for.as_deref_mut() {

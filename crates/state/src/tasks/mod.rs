@@ -24,9 +24,10 @@ pub(super) mod views;
 
 use self::accounts::attachments::AttachmentSize;
 use self::archive::Archive;
+pub use self::definition::TaskDefinition;
+pub use self::definition::options::{Options, TaskFacts};
 pub use self::definition::packed_options::PackedOptions;
 pub use self::definition::requirements::Requirements;
-pub use self::definition::{Options, TaskDefinition};
 use self::features::acknowledged::Acknowledged;
 use self::features::erasures::ErasedTasks;
 use self::features::hooks::DeadHooks;

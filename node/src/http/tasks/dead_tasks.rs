@@ -157,7 +157,7 @@ async fn drop(
     }
     // Some tasks are not dropped. The response counts those that belong to a job and those that are still closing.
     let remaining = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
-    let in_jobs = remaining.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
+    let in_jobs = remaining.iter().flatten().filter(|task| task.definition.options.facts.job.is_some()).count() as u64;
     let closing = remaining.iter().flatten().filter(|task| task.is_closing).count() as u64;
     let [in_jobs, closing] = [in_jobs, closing].map(|count| (count > 0).then_some(count));
     Ok(DroppedTasks { schema: Schema, dropped, in_jobs, closing, next })

@@ -21,7 +21,7 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
     task.schedule.clone_from(&options.schedule);
     task.submitter.clone_from(&options.submitter);
     task.parent = options.parent.map(|parent| parent.task.to_string());
-    let job = options.job.as_ref().filter(|_| !options.is_child);
+    let job = options.facts.job.as_ref().filter(|_| !options.facts.is_child);
     (task.job, task.number) = job.map(|job| (job.name.clone(), job.number)).unzip();
     task.line = details.line;
     task.warning = details.warning.clone().filter(|_| task.is_final);
@@ -32,10 +32,10 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
         (task.is_held, task.message) = (true, Some(held.into()));
     }
     task.step_count = (details.steps > 0).then_some(details.steps);
-    task.restarts = Some(options.restarts).filter(|&restarts| restarts > 0);
+    task.restarts = Some(options.facts.restarts).filter(|&restarts| restarts > 0);
     task.queued_signals = (details.queued_signals > 0).then_some(details.queued_signals);
     task.is_closing = details.is_closing && task.is_final;
-    (task.is_child, task.has_children) = (options.is_child, details.has_children);
+    (task.is_child, task.has_children) = (options.facts.is_child, details.has_children);
     task.is_cleanup = details.is_cleanup && !task.is_final;
     task.after = details.plan.iter().flat_map(|plan| &plan.after).map(ToString::to_string).collect();
     if task.state == TaskState::Pending {
@@ -58,11 +58,12 @@ pub(super) fn add_details(task: &mut Task, details: &TaskDetails, calendar: &Cal
     task.is_detached = details.definition.options.is_detached;
     task.unmet = details.unmet.iter().flat_map(|unmet| &unmet.after).map(ToString::to_string).collect();
     task.dead_followers = details.dead_followers.iter().map(ToString::to_string).collect();
-    task.first_key = details.definition.options.origin.as_ref().and_then(|first| first.once_key.clone());
+    task.first_key = details.definition.options.facts.origin.as_ref().and_then(|first| first.once_key.clone());
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant.clone_from(&details.definition.options.tenant);
     // Unlike a row of a list, this response names the job of a child, too.
-    (task.job, task.number) = details.definition.options.job.as_ref().map(|job| (job.name.clone(), job.number)).unzip();
+    (task.job, task.number) =
+        details.definition.options.facts.job.as_ref().map(|job| (job.name.clone(), job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());
     if let Some(PlanView { start, deadline, .. }) = details.plan {

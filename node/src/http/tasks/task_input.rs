@@ -24,7 +24,7 @@ async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Handle
     let client = state.client(&headers);
     let task =
         state.answer(details::one(&client, id, TaskPart::Input)).await.map_err(|error| naming_task(id, error))?;
-    if task.stage == TaskStage::Done && task.definition.options.job.is_none() {
+    if task.stage == TaskStage::Done && task.definition.options.facts.job.is_none() {
         return Err(Diagnostic::new(Code::Ended, format!("{id} is done, so its input is no longer stored")));
     }
     Ok(TaskInput::from(&task))

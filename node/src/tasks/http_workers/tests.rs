@@ -290,7 +290,7 @@ async fn attempts_that_never_began_use_up_no_free_losses() {
     assert_eq!(brought.tries(), 10);
     // In a task with steps, each may also have been suspended.
     let mut run = fixture.run(1, 10);
-    run.options.has_steps = true;
+    run.options.facts.has_steps = true;
     let cx = TaskCx::new(&run, "test", CancellationToken::new(), crate::fixtures::idle_client());
     assert_eq!(RelayedAttempt { cx, ..brought }.tries(), 1);
 }

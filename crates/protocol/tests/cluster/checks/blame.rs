@@ -75,15 +75,15 @@ impl BlameLaws {
         let session = task.assigned.expect("it has a grant").session;
         let Some(&worker) = self.workers.get(&session) else { return Ok(()) };
         let options = task.options.unpack();
-        let gpus = options.granted_gpus.get(&task.attempts).copied().unwrap_or_default();
+        let gpus = options.facts.granted_gpus.get(&task.attempts).copied().unwrap_or_default();
         // A stored step gives the retries back.
-        let has_one_retry =
-            !options.has_steps && task.failure_history.as_ref().map_or(0, |it| it.failures) + 1 == task.spec.retries;
+        let has_one_retry = !options.facts.has_steps
+            && task.failure_history.as_ref().map_or(0, |it| it.failures) + 1 == task.spec.retries;
         let work = Work::of(&need_of(task));
         self.grants.insert(task.id, Grant { task: task.id, work, worker, session, gpus, has_one_retry });
         if let Some((failure, time)) = self.uncleared.remove(&task.id)
             && (failure.session, failure.gpus) == (session, gpus)
-            && !options.has_steps
+            && !options.facts.has_steps
             && time + LAG < state.time()
             && self.runs_at_untried_worker(task, &state.master_view(Epoch(0)))
         {

@@ -31,9 +31,9 @@ impl DepthBounds {
             && let Some(grant) = granted.assigned
             && let Some(&Bound { per_depth, has_parents: true }) = self.0.get(&grant.session)
         {
-            let (view, depth) = (state.master_view(Epoch(0)), granted.options.unpack().depth);
+            let (view, depth) = (state.master_view(Epoch(0)), granted.options.unpack().facts.depth);
             let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == grant.session));
-            let peers = own.filter(|task| task.options.unpack().depth == depth).count();
+            let peers = own.filter(|task| task.options.unpack().facts.depth == depth).count();
             if depth != Depth::MAX && peers > per_depth as usize {
                 return Err(format!("D40 {} has {peers} attempts of {depth:?}, and takes {per_depth}", grant.node));
             }

@@ -10,5 +10,5 @@ pub fn has_extra_slot(need: &Requirements, worker: &NodeSession, view: &MasterVi
     is_command
         && worker.outside.is_none()
         && worker.offer.slots > 0
-        && own.all(|task| task.options.unpack().depth != Depth::HOOK)
+        && own.all(|task| task.options.unpack().facts.depth != Depth::HOOK)
 }

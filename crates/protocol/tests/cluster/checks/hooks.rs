@@ -81,9 +81,9 @@ fn each_dead_run_has_one_hook(state: &State, changes: &[ClusterChange]) -> Verdi
 /// describes such a task.
 pub fn submitted_by_state(state: &State, task: TaskId) -> Option<Cow<'static, TaskSpec>> {
     let (id, task) = (task, details(state, task)?.definition);
-    let is_started_by_signal = task.options.origin.as_ref().is_some_and(|first| first.task == id);
+    let is_started_by_signal = task.options.facts.origin.as_ref().is_some_and(|first| first.task == id);
     let is_run = task.options.schedule.is_some() && task.spec.kind == KIND;
-    let has_owner = task.options.hook_for.is_some() || task.options.job.is_some();
+    let has_owner = task.options.hook_for.is_some() || task.options.facts.job.is_some();
     (is_run || is_started_by_signal || has_owner).then_some(Cow::Owned(task.spec))
 }
 

@@ -78,12 +78,12 @@ impl LiveWorker {
     /// Returns true if it has a free slot that a task of this depth may use (D40).
     fn has_room(&self, depth: Depth, view: &MasterView) -> bool {
         let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| self.attempts.contains(&it.fence)));
-        let above = own.clone().filter(|task| task.options.unpack().depth < depth);
+        let above = own.clone().filter(|task| task.options.unpack().facts.depth < depth);
         let mut above = above.filter_map(|task| task.assigned);
         if self.last_parents.as_ref().is_some_and(|parents| !above.any(|grant| parents.contains(&grant.fence))) {
             return false;
         }
-        let peers = own.filter(|task| task.options.unpack().depth == depth);
+        let peers = own.filter(|task| task.options.unpack().facts.depth == depth);
         self.attempts.len() < self.slots && (self.parents == 0 || peers.count() < self.slots - self.parents)
     }
 }

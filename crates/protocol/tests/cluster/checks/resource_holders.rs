@@ -20,7 +20,7 @@ impl ResourceHolderBounds {
             let room = offer.keeper_room.filter(|it| !it.is_overdue && offer.held_by_parents.memory > 0);
             *most = room.map_or(offer.resources.cpus + offer.held_by_parents.cpus, |it| it.cpus).max(*most);
         }
-        let counts = |it: &Options| it.depth == Depth::TOP && it.resources.cpus > 0 && it.resources.memory > 0;
+        let counts = |it: &Options| it.facts.depth == Depth::TOP && it.resources.cpus > 0 && it.resources.memory > 0;
         if let ClusterChange::Assigned(granted) = change
             && let Some(grant) = granted.assigned.filter(|_| counts(&granted.options.unpack()))
             && let Some(&most) = self.0.get(&grant.session)
@@ -45,7 +45,7 @@ pub fn may_have_margin(need: &Requirements, worker: &NodeSession, view: &MasterV
         let all = resource_holders(worker.session, view);
         let cpus: u64 = all.iter().map(|it| it.resources.cpus).sum();
         let borrows = all.len() >= room.slots as usize || cpus + need.resources.cpus > room.cpus;
-        borrows && (need.depth <= room.deepest || all.iter().any(|it| it.depth == need.depth))
+        borrows && (need.depth <= room.deepest || all.iter().any(|it| it.facts.depth == need.depth))
     })
 }
 

@@ -42,7 +42,7 @@ impl Holder {
             gpu_ids.retain(|id| !other.allocation.gpu_ids.iter().flatten().any(|held| held == id));
         }
         let fits = free.covers(asked) && gpu_ids.iter().filter(|id| got.contains(id)).count() as u64 == asked.gpus;
-        let named = run.options.granted_gpus.get(&run.grant.attempt.number);
+        let named = run.options.facts.granted_gpus.get(&run.grant.attempt.number);
         let fits = fits && named.is_none_or(|it| it.positions().map(|at| format!("gpu{at}")).eq(got.iter().cloned()));
         let why = || format!("M2 {} starts with {asked} {got:?}, and free is {free} {gpu_ids:?}", run.grant.attempt);
         (Self { allocation: (*run.allocation).clone(), has_lent: false }, fits.then_some(()).ok_or_else(why))

@@ -41,10 +41,10 @@ impl Oracle {
                 &ClusterChange::Submitted(id) => {
                     let task = definition(&self.state, id).ok_or("I4 a new task has no record")?;
                     hooks += usize::from(is_hook(&task));
-                    task.options.job.map_or(Ok(()), |job| self.takes_a_free_place((job.id, job.number), id))?;
+                    task.options.facts.job.map_or(Ok(()), |job| self.takes_a_free_place((job.id, job.number), id))?;
                 }
                 ClusterChange::Assigned(task) => {
-                    let Some(job) = task.options.unpack().job else { continue };
+                    let Some(job) = task.options.unpack().facts.job else { continue };
                     self.starts_with_room(job.id, task.id)?;
                     starts_as_set(&self.jobs.views[&job.id], task)?;
                     self.jobs.refills += usize::from(self.jobs.last_result == self.digests.len());

@@ -142,7 +142,7 @@ impl Census {
                 self.add_new(&facts::of_step(&step), old.map(facts::of_step));
             }
         }
-        if old.is_none() && task.definition.options.is_child {
+        if old.is_none() && task.definition.options.facts.is_child {
             self.add("child inherits a result", task.stage == TaskStage::Done);
             self.add("child inherits steps", task.steps > 0);
         }
@@ -199,15 +199,15 @@ impl Census {
     fn count_replay(&mut self, dead: &TaskDetails, before: Observation<'_>) {
         let TaskDefinition { spec, options, .. } = &dead.definition;
         let origin = options.replay_of.and_then(|id| before.task(id)).filter(|_| dead.stage == TaskStage::Cancelled);
-        self.add("replay of a member", options.job.is_some());
+        self.add("replay of a member", options.facts.job.is_some());
         self.add("replay of a cancelled replay", origin.is_some());
         self.add("replay of a purged replay", origin.is_some_and(|it| spec.keep < it.definition.spec.keep));
         self.add("replay of a pinned task", is_pinned(dead.task, before.tasks));
         self.add("replay of a follower", dead.unmet.is_some());
-        self.add("replay of an undo task", options.undoes_step);
+        self.add("replay of an undo task", options.facts.undoes_step);
         self.add("replay of a scheduled task", options.schedule.is_some());
         self.add("replay of a task with steps", dead.steps > 0);
-        self.add("replay of a lingering task", options.is_lingering);
+        self.add("replay of a lingering task", options.facts.is_lingering);
         self.add("replay of a task with a hook", options.on_failure.is_some());
     }
 

@@ -55,11 +55,11 @@ impl Player for BareWorkflows {
             "show" => self.show(task_in(&words)),
             "key" => {
                 let child = definition(&self.state, task_in(&words)).expect("the task has a record");
-                self.told.extend(child.options.child_key.map(|key| key.text("tenure")));
+                self.told.extend(child.options.facts.child_key.map(|key| key.text("tenure")));
             }
             "inherits-key" => {
                 let task = definition(&self.state, task_in(&words)).expect("the task has a record");
-                self.told.push(task.options.inherits_key.to_string());
+                self.told.push(task.options.facts.inherits_key.to_string());
             }
             "effects" => {
                 let counted: Counted = content(self.state.query(&Query::Counter(COUNTER.into())));
@@ -267,13 +267,13 @@ impl BareWorkflows {
         facts.extend(found.awaited_step.map(|step| format!("sleeps for {}", step.name)));
         facts.extend(found.also_awaited.iter().map(|name| format!("or {name}")));
         facts.extend((found.queued_signals > 0).then(|| format!("{} queued", found.queued_signals)));
-        let restarts = found.definition.options.restarts;
+        let restarts = found.definition.options.facts.restarts;
         facts.extend((restarts > 0).then(|| format!("after restart {restarts}")));
         let input = definition(&self.state, task).map(|it| it.spec.payload).filter(|input| !input.is_empty());
         facts.extend(input.map(|input| format!("input {}", String::from_utf8_lossy(&input))));
         facts.extend(found.is_closing.then(|| "closing".to_owned()));
-        facts.extend(found.definition.options.resumes.map(|first| format!("has the keys of {}", first.task)));
-        let round = found.definition.options.key_round;
+        facts.extend(found.definition.options.facts.resumes.map(|first| format!("has the keys of {}", first.task)));
+        let round = found.definition.options.facts.key_round;
         facts.extend((round > 0).then(|| format!("in round {round}")));
         self.told.push(facts.join(", "));
         let mut steps = records(&self.state, task);

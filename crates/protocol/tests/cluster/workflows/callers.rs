@@ -81,10 +81,13 @@ impl World {
         Some(Operation::Replay(Box::new(request)))
     }
 
-    /// Draws a signal or a skip for any wait of a program, so it may be early, late, repeated or different.
+    /// Draws a signal or a skip for any wait in a program's first round, so it may be early, late, repeated or
+    /// different.
     fn draw_signal(&mut self) -> Option<Operation> {
         let task = self.draw_open_task()?;
-        let mut waits = Program::of(&definition(&self.check.oracle.state, task)?.options).steps;
+        let mut options = definition(&self.check.oracle.state, task)?.options;
+        options.facts.restarts = 0;
+        let mut waits = Program::of(&options).steps;
         waits.retain(|step| !matches!(step.action, Action::Children(_)));
         let place = self.dice.between(0, waits.len().checked_sub(1)? as u64);
         let step = waits.remove(place as usize)?;

@@ -87,7 +87,7 @@ impl World {
     /// Starts the handler of a workflow.
     pub fn begin_workflow(&mut self, at: usize, run: &RunOrder) {
         let (task, fence) = (run.grant.attempt.task, run.grant.fence);
-        let verdict = self.laws().may_begin(task, fence, run.options.restarts);
+        let verdict = self.laws().may_begin(task, fence, run.options.facts.restarts);
         self.judge(verdict);
         let mut program = Program::of(&run.options);
         if self.is_unlucky(150) {
@@ -96,7 +96,7 @@ impl World {
         self.workflows
             .handlers
             .insert(fence, Handler { at, task, program, known: BTreeMap::new(), parked: Vec::new() });
-        if run.options.has_steps {
+        if run.options.facts.has_steps {
             let read = CallWork::Read(Query::Steps(StepQuery::new(task)), Consistency::Linearizable);
             self.call_for_workflow(at, Some(fence), read);
         } else {

@@ -180,7 +180,8 @@ impl Laws {
             }
             ClusterChange::Pending { attempt, not_before, .. } => {
                 let options = details(state, id).map(|it| it.definition.options);
-                let is_plain = options.is_some_and(|it| !it.has_steps && !it.is_child && !it.undoes_step);
+                let is_plain =
+                    options.is_some_and(|it| !it.facts.has_steps && !it.facts.is_child && !it.facts.undoes_step);
                 let is_short = is_plain && attempt.number <= 6;
                 task.short_pause = is_short.then(|| Duration::from_millis(500 << attempt.number));
                 task.end_attempt(command, state.time());
@@ -206,21 +207,21 @@ impl Laws {
         let dead = options.replay_of.filter(|dead| state.task_stage(*dead).is_some());
         let mut task = match dead {
             Some(dead) => self.replay(dead, id, command, state)?,
-            None if options.is_child => self.child(id, command, state)?,
+            None if options.facts.is_child => self.child(id, command, state)?,
             None => self.start(id, command, state),
         };
-        let resumes = options.resumes.as_ref().map(|first| first.task);
+        let resumes = options.facts.resumes.as_ref().map(|first| first.task);
         let is_keyed = options.replay_of.is_none() && found.spec.once_key.is_some();
         require(is_keyed || resumes == task.resumes, || {
             format!("W9 {id} has the keys of {resumes:?}, not {:?}", task.resumes)
         })?;
-        let parent = options.parent.filter(|_| options.is_child).map(|parent| parent.task);
-        let once_key = options.resumes.as_ref().map_or(&found.spec.once_key, |first| &first.once_key);
-        let round = details(state, id).map_or(0, |it| it.definition.options.key_round);
+        let parent = options.parent.filter(|_| options.facts.is_child).map(|parent| parent.task);
+        let once_key = options.facts.resumes.as_ref().map_or(&found.spec.once_key, |first| &first.once_key);
+        let round = details(state, id).map_or(0, |it| it.definition.options.facts.key_round);
         let root_key = once_key.as_ref().map(|key| format!("{key} {}", round));
         let undone = self.tasks.iter().find(|(_, other)| is_keyed && other.key == root_key && other.is_undone());
         require(undone.is_none(), || format!("W14 {id} has the keys of the undone {undone:?}"))?;
-        let key = options.child_key.as_ref().map(|key| key.text("")).or(root_key);
+        let key = options.facts.child_key.as_ref().map(|key| key.text("")).or(root_key);
         let owner = undone_step(options).map(|(owner, _)| owner);
         if parent.or(owner).or(dead).is_some_and(|origin| self.inherited.contains(&origin)) {
             self.inherited.insert(id);
@@ -289,7 +290,8 @@ impl Laws {
         let Command::Client { operation: Operation::Step { task: parent, name, .. }, .. } = command else {
             return Err(format!("W6 no step has submitted the child {id}"));
         };
-        let number = definition(state, id).and_then(|it| it.options.job).map_or(0, |member| member.number as usize);
+        let number =
+            definition(state, id).and_then(|it| it.options.facts.job).map_or(0, |member| member.number as usize);
         let former = self.tasks[parent].steps.get(name).and_then(|step| step.former.as_ref()?.get(number - 1).copied());
         let has_result = former.is_some_and(|old| self.tasks[&old].end == Some(TaskStage::Done));
         let is_done = state.task_stage(id) == Some(TaskStage::Done);
@@ -303,7 +305,8 @@ impl Laws {
 
     /// Returns a new task that replays none. If signals have started it, it follows the last task of their key.
     fn start(&mut self, id: TaskId, command: &Command, state: &State) -> Task {
-        let origin = details(state, id).and_then(|it| it.definition.options.origin).filter(|first| first.task == id);
+        let origin =
+            details(state, id).and_then(|it| it.definition.options.facts.origin).filter(|first| first.task == id);
         let Some(key) = origin.and_then(|first| first.once_key) else { return Task::default() };
         let previous = self.last_of_key(&key, state).and_then(|last| self.tasks.get_mut(&last));
         let first = match command {
@@ -525,7 +528,8 @@ impl Laws {
         let Some(found) = details(state, id) else {
             return require(self.is_over(id), || format!("W8 the record of {id} is removed before its work is over"));
         };
-        let (task, queued, restarts) = (&self.tasks[&id], found.queued_signals, found.definition.options.restarts);
+        let (task, queued, restarts) =
+            (&self.tasks[&id], found.queued_signals, found.definition.options.facts.restarts);
         require(restarts == task.restarts, || format!("W19 {id} has restarted {restarts} times: {task:?}"))?;
         require(queued as usize == task.queued(), || format!("W17, W18, W19 {id} has {queued} of {:?}", task.sent))?;
         self.compare_steps(id, state)?;

@@ -60,7 +60,7 @@ impl Program {
         let text = options.headers.get(PROGRAM).map_or("", String::as_str);
         match text.split_once('/') {
             Some((level, seed)) => {
-                Self::draw(level.parse().expect("a level"), seed.parse().expect("a seed"), options.restarts)
+                Self::draw(level.parse().expect("a level"), seed.parse().expect("a seed"), options.facts.restarts)
             }
             None if text == "order" => Self::order(),
             None if text == "race" => Self::race(),

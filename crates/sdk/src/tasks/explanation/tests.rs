@@ -502,7 +502,7 @@ fn a_closing_task_names_its_children_and_then_its_undo_task() {
     let cancelled = TaskState::Cancelled { reason: "its parent has ended".into(), at: NOW };
     let mut facts = facts(cancelled, Vec::new(), &[], Vec::new());
     let details = &mut facts.details;
-    (details.is_closing, details.definition.options.is_child) = (true, true);
+    (details.is_closing, details.definition.options.facts.is_child) = (true, true);
     let expect = |facts: &ExplanationFacts, work: &str| {
         let closing = format!("it is still closing: {work}");
         check(facts, &[("cancelled", "it was cancelled: its parent has ended"), ("after", closing.as_str())]);

@@ -17,7 +17,7 @@ impl TaskDefinition {
     /// task.
     #[must_use]
     pub fn key_of_work(&self) -> Option<&str> {
-        self.options.origin.as_ref().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
+        self.options.facts.origin.as_ref().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
     }
 
     /// Returns the idempotency key of the original submission, unless Tenure has generated that key.
@@ -27,8 +27,8 @@ impl TaskDefinition {
         let key = self.key_of_work()?;
         // Tenure generates the keys of children and undo tasks, the random keys of clients, and the keys that name a
         // session, a schedule or a replayed task.
-        let is_generated = options.is_child
-            || options.undoes_step
+        let is_generated = options.facts.is_child
+            || options.facts.undoes_step
             || is_drawn_key(key, &spec.kind)
             || attached_to(key).is_some()
             || schedule_of(key).is_some()

@@ -1,10 +1,8 @@
-//! The *owner* of each task option: the thing to which the option belongs. The owner decides whether a client may set
-//! the option, and whether a replay or a retry keeps it.
+//! The *owner* of a task option: the thing to which the option belongs. The owner decides whether a replay or a retry
+//! keeps the option.
 //!
 //! For example, `headers` belong to the template, so every replay has them. `trace` belongs to one submission, so a
-//! replay does not inherit it. `job` belongs to the state, so no client may set it.
-
-use super::Options;
+//! replay does not inherit it.
 
 /// The thing to which an option belongs, from the longest-lived to the shortest-lived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,41 +17,38 @@ pub(crate) enum OptionOwner {
     Submission,
     /// This one task.
     Task,
-    /// The replicated state, which alone sets the option. A submission with the option is refused.
-    State,
 }
 
-/// Declares the owners. It does not compile unless each option has one.
-macro_rules! owners {
-    ($($owner:ident: $($option:ident),+;)+) => {
-        impl Options {
-            /// Keeps the options of the owner `last` and of the owners that are declared before it, and clears the
-            /// others.
-            pub(crate) fn up_to(self, last: OptionOwner) -> Self {
-                let unset = Self::new();
-                Self {
-                    $($($option: if OptionOwner::$owner <= last { self.$option } else { unset.$option },)+)+
-                    unknown: self.unknown,
-                }
+/// Declares `Options` as a numbered record, from one group of fields for each owner, and its facts as a part of it.
+macro_rules! with_owners {
+    (
+        $(#[$attribute:meta])*
+        pub struct $name:ident {
+            $($owner:ident {
+                $($(#[$doc:meta])* $number:literal $(, $since:ident)? => pub $option:ident: $type:ty,)+
+            })+
+        }
+        $($facts:tt)+
+    ) => {
+        $crate::numbered::numbered! {
+            $(#[$attribute])*
+            pub struct $name {} and {
+                $($($(#[$doc])* $number $(, $since)? => pub $option: $type,)+)+
             }
+            $($facts)+
+        }
 
-            /// Returns true if an option of this owner is set.
-            pub(crate) fn has_any_of(&self, owner: OptionOwner) -> bool {
-                let unset = Self::new();
-                match owner {
-                    $(OptionOwner::$owner => $(self.$option != unset.$option)||+,)+
+        impl $name {
+            /// Keeps the options of the owner `last` and of the owners that are declared before it. Clears the other
+            /// options, and all facts.
+            pub(crate) fn up_to(self, last: OptionOwner) -> Self {
+                Self {
+                    $($($option: if OptionOwner::$owner <= last { self.$option } else { Default::default() },)+)+
+                    facts: Default::default(),
+                    unknown: self.unknown,
                 }
             }
         }
     };
 }
-
-owners! {
-    Template: submitter, tenant, survive_outage, headers, chosen, resources, has_chosen_keep, uploads, module;
-    Work: on_failure, hook_for, planned_at;
-    Submission: trace, trace_state, attached_to, is_detached, parent;
-    Task: replay_of, from_step, kept_steps, schedule, defaults, depth;
-    State: job, has_steps, resumes, is_child, child_key, undoes_step, replayed_schedule, key_round, origin, is_lingering,
-        granted_gpus, restarts, is_patient, is_begun_run, input_start, undone_step, declines, was_paused,
-        inherits_key, has_crashed;
-}
+pub(super) use with_owners;

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::migration::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
-use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::definition::policy::PolicyChoices;
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 use crate::{
     ChildKey, Decline, Depth, FailureNotice, GpuSet, Hook, JobMembership, Options, Parent, Refused, Resources, Resumed,
+    TaskFacts,
 };
 
 /// [`Options`] as a list of those that are set.
@@ -74,6 +74,13 @@ impl PackedOptions {
             }
         }
         options
+    }
+
+    /// Returns the same options with changed facts.
+    pub(crate) fn with_facts(&self, change: impl FnOnce(&mut TaskFacts)) -> Self {
+        let mut options = self.unpack();
+        change(&mut options.facts);
+        options.into()
     }
 
     /// Returns the options of a recorded task. An old record has a task's session, its schedule and the task that it
@@ -129,15 +136,15 @@ impl PackedOptions {
         self.numbered().is_some_and(|options| options.has_chosen_keep)
     }
 
-    /// Returns [`Options::job`] without unpacking the list.
+    /// Returns [`TaskFacts::job`] without unpacking the list.
     pub fn job(&self) -> Option<&JobMembership> {
-        self.numbered()?.job.as_ref()
+        self.facts()?.job.as_ref()
     }
 
-    /// Returns [`Options::defaults`] without unpacking the list. These are the default settings of the worker of the
+    /// Returns [`TaskFacts::defaults`] without unpacking the list. These are the default settings of the worker of the
     /// task's last attempt.
     pub fn defaults(&self) -> Option<&PolicyChoices> {
-        self.numbered()?.defaults.as_deref()
+        self.facts()?.defaults.as_deref()
     }
 
     /// Returns [`Options::parent`] without unpacking the list.
@@ -145,20 +152,20 @@ impl PackedOptions {
         self.numbered()?.parent
     }
 
-    /// Returns [`Options::depth`] without unpacking the list.
+    /// Returns [`TaskFacts::depth`] without unpacking the list.
     pub fn depth(&self) -> Depth {
-        self.numbered().map_or(Depth::TOP, |options| options.depth)
+        self.facts().map_or(Depth::TOP, |facts| facts.depth)
     }
 
-    /// Returns [`Options::has_steps`] without unpacking the list.
+    /// Returns [`TaskFacts::has_steps`] without unpacking the list.
     pub fn has_steps(&self) -> bool {
-        self.numbered().is_some_and(|options| options.has_steps)
+        self.facts().is_some_and(|facts| facts.has_steps)
     }
 
-    /// Returns [`Options::resumes`] without unpacking the list. This is the earlier task whose step keys this task
+    /// Returns [`TaskFacts::resumes`] without unpacking the list. This is the earlier task whose step keys this task
     /// reuses.
     pub fn resumes(&self) -> Option<&Resumed> {
-        self.numbered()?.resumes.as_deref()
+        self.facts()?.resumes.as_deref()
     }
 
     /// Returns [`Options::from_step`] without unpacking the list. This is the first step that a replay runs again.
@@ -166,20 +173,20 @@ impl PackedOptions {
         self.numbered()?.from_step.as_deref()
     }
 
-    /// Returns [`Options::is_child`] without unpacking the list.
+    /// Returns [`TaskFacts::is_child`] without unpacking the list.
     pub fn is_child(&self) -> bool {
-        self.numbered().is_some_and(|options| options.is_child)
+        self.facts().is_some_and(|facts| facts.is_child)
     }
 
-    /// Returns [`Options::undoes_step`] without unpacking the list.
+    /// Returns [`TaskFacts::undoes_step`] without unpacking the list.
     pub(crate) fn undoes_step(&self) -> bool {
-        self.numbered().is_some_and(|options| options.undoes_step)
+        self.facts().is_some_and(|facts| facts.undoes_step)
     }
 
-    /// Returns [`Options::child_key`] without unpacking the list. This is the idempotency key of a child task's
+    /// Returns [`TaskFacts::child_key`] without unpacking the list. This is the idempotency key of a child task's
     /// attempts.
     pub(crate) fn child_key(&self) -> Option<ChildKey> {
-        self.numbered()?.child_key.as_deref().copied()
+        self.facts()?.child_key.as_deref().copied()
     }
 
     /// Returns [`Options::on_failure`] without unpacking the list.
@@ -195,7 +202,8 @@ impl PackedOptions {
     /// Returns the task whose failure this one reports as a hook, or whose step it undoes.
     pub(crate) fn cause(&self) -> Option<TaskId> {
         let options = self.numbered()?;
-        options.hook_for.as_ref().and_then(|notice| notice.task).or(options.undone_step.as_ref().map(|step| step.task))
+        let undone = options.facts.undone_step.as_ref().map(|step| step.task);
+        options.hook_for.as_ref().and_then(|notice| notice.task).or(undone)
     }
 
     /// Returns [`Options::replay_of`] without unpacking the list.
@@ -210,20 +218,20 @@ impl PackedOptions {
         [parent, self.cause(), self.replay_of()].into_iter().flatten()
     }
 
-    /// Returns [`Options::origin`] without unpacking the list. This is the original task of a replay or a retry.
+    /// Returns [`TaskFacts::origin`] without unpacking the list. This is the original task of a replay or a retry.
     pub fn origin(&self) -> Option<&Resumed> {
-        self.numbered()?.origin.as_deref()
+        self.facts()?.origin.as_deref()
     }
 
     /// Returns true if the record outlasts its retention period so that the task can be replayed
-    /// ([`Options::is_lingering`]).
+    /// ([`TaskFacts::is_lingering`]).
     pub(crate) fn is_retained_for_replay(&self) -> bool {
-        self.numbered().is_some_and(|options| options.is_lingering)
+        self.facts().is_some_and(|facts| facts.is_lingering)
     }
 
-    /// Returns true if it has an option that only the replicated state sets, and never a submitter.
-    pub(crate) fn has_facts_of_state(&self) -> bool {
-        self.numbered().is_some_and(|options| options.has_any_of(OptionOwner::State))
+    /// Returns true if it has a fact for which a submission is refused.
+    pub(super) fn has_claims(&self) -> bool {
+        self.facts().is_some_and(TaskFacts::has_claims)
     }
 
     /// Returns [`Options::survive_outage`] without unpacking the list. An attempt continues for this long after its
@@ -237,9 +245,9 @@ impl PackedOptions {
         Some(&self.numbered()?.resources).filter(|asked| !asked.is_empty()).map(Resources::rounded)
     }
 
-    /// Returns [`Options::declines`] without unpacking the list.
+    /// Returns [`TaskFacts::declines`] without unpacking the list.
     pub(crate) fn declines(&self) -> &[Decline] {
-        self.numbered().map_or(&[], |options| &options.declines)
+        self.facts().map_or(&[], |facts| &facts.declines)
     }
 
     /// Returns [`Options::uploads`] without unpacking the list.
@@ -249,7 +257,7 @@ impl PackedOptions {
 
     /// Returns the GPUs that were granted to an attempt.
     pub fn gpus_of(&self, attempt: u32) -> GpuSet {
-        self.numbered().and_then(|options| options.granted_gpus.get(&attempt)).copied().unwrap_or_default()
+        self.facts().and_then(|facts| facts.granted_gpus.get(&attempt)).copied().unwrap_or_default()
     }
 
     /// Removes [`Options::headers`]. A list without them stays as it is.
@@ -312,6 +320,10 @@ impl PackedOptions {
             }
         }
         self
+    }
+
+    fn facts(&self) -> Option<&TaskFacts> {
+        self.numbered().map(|options| &options.facts)
     }
 
     /// Returns the options that have no variant of their own, if any of them is set.

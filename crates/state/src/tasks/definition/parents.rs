@@ -145,10 +145,11 @@ impl Tasks {
         if options.parent().is_some() || options.depth() != Depth::TOP {
             let known = options.parent().and_then(|parent| Some((parent, self.depth_below(parent, kind)?)));
             let (parent, depth) = known.unzip();
-            let unpacked = options.unpack();
+            let mut unpacked = options.unpack();
+            unpacked.facts.depth = depth.unwrap_or_default();
             // Any client can name a parent, so the submitter of the request takes precedence over the parent's.
             let submitter = unpacked.submitter.clone().or_else(|| self.submitter_of(parent?.task));
-            *options = Options { parent, depth: depth.unwrap_or_default(), submitter, ..unpacked }.into();
+            *options = Options { parent, submitter, ..unpacked }.into();
         }
     }
 

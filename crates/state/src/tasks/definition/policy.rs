@@ -79,9 +79,9 @@ impl AttemptPolicy {
     /// `docs/internals/rules.md`).
     pub fn of(spec: &TaskSpec, options: &Options) -> Self {
         let chosen = PolicyChoices::of_submitter(spec, options);
-        let mut defaults = options.defaults.as_deref().cloned().unwrap_or_default();
+        let mut defaults = options.facts.defaults.as_deref().cloned().unwrap_or_default();
         // `is_patient` marks the undo task of a step, which retries for much longer unless its retries were chosen.
-        if options.is_patient && chosen.retries.or(defaults.retries).is_none() {
+        if options.facts.is_patient && chosen.retries.or(defaults.retries).is_none() {
             defaults.retries = Some(PATIENT_RETRIES);
             defaults.backoff_max.get_or_insert(PATIENT_BACKOFF_MAX.max(defaults.backoff.unwrap_or_default()));
         }

@@ -268,7 +268,7 @@ impl Tasks {
         // cases: it must run at most once and the lost cluster may have run it, or it undoes a step of a workflow that
         // the lost cluster may have continued (`is_inherited`).
         let may_have_run = self.in_doubt.has(InDoubtMark::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
-        if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
+        if may_have_run || (undo.options.facts.undoes_step && self.is_inherited(id)) {
             self.mark_in_doubt(by, InDoubtMark::Start);
         }
         // The mark `Undo` of the original task is needed only while further undo tasks follow.

@@ -41,8 +41,8 @@ use crate::tasks::{InDoubtMark, Tasks};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::wire::MAX_VALUE;
 use crate::{
-    Answer, Assigned, ClusterChange, Delivery, FailureCause, GpuSet, HistoryEvent, KindDefaults, Options, Outcome,
-    Refused, ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
+    Answer, Assigned, ClusterChange, Delivery, FailureCause, GpuSet, HistoryEvent, KindDefaults, Outcome, Refused,
+    ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
 };
 
 /// The party that ends an attempt.
@@ -117,11 +117,12 @@ impl Tasks {
         // The record stores this worker's defaults, and the GPUs of the last few attempts.
         if changes_defaults || !gpus.is_empty() {
             let mut options = self.records.open(attempt.task, unpacked_copy.take())?.options.unpack();
-            options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
-            if options.granted_gpus.len() > MAX_PAST {
-                options.granted_gpus.pop_first();
+            options.facts.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
+            if options.facts.granted_gpus.len() > MAX_PAST {
+                options.facts.granted_gpus.pop_first();
             }
-            self.records.set_options(attempt.task, Options { defaults: defaults.map(Box::new), ..options }.into());
+            options.facts.defaults = defaults.map(Box::new);
+            self.records.set_options(attempt.task, options.into());
         }
 
         // Record the grant, and tell the master.
@@ -344,8 +345,8 @@ impl Tasks {
         if let (Outcome::Faulted { cause, .. }, false) = (outcome, is_overdue) {
             // A command always ends with its process. For any other task, that is a crash.
             if *cause == FailureCause::Exited && record.spec().kind != EXEC && self.rules.records_crashes() {
-                let options = Options { has_crashed: true, ..record.options.unpack() };
-                self.records.set_options(id, options.into());
+                let options = record.options.with_facts(|facts| facts.has_crashed = true);
+                self.records.set_options(id, options);
             }
             self.reports.note_failure(id, *cause);
         }

@@ -38,7 +38,8 @@ impl Options {
     /// Returns true if the worker with this session may decline an attempt that it could run.
     #[must_use]
     pub fn may_be_passed_on(&self, session: SessionId) -> bool {
-        self.declines.len() < MAX_PASSED_ON && self.declines.iter().all(|decline| decline.session != session)
+        let declines = &self.facts.declines;
+        declines.len() < MAX_PASSED_ON && declines.iter().all(|decline| decline.session != session)
     }
 }
 
@@ -66,7 +67,7 @@ impl State {
         }
         // The undo task of a step (`is_patient`) is retried even then, because the cause may be a temporary outage,
         // such as a file server that is down (W7).
-        let retry = record.options.unpack().is_patient;
+        let retry = record.options.unpack().facts.is_patient;
         Cow::Owned(Outcome::failed(*cause, message.clone(), retry, output.clone()))
     }
 }
@@ -77,12 +78,12 @@ impl Tasks {
         let record = self.records.open(id, None).expect("the caller has found it");
         record.note(step.time, grant.number, HistoryEvent::Released(ReleaseCause::HandedBack));
         let mut options = record.options.unpack();
-        let earlier = options.declines.iter().position(|decline| decline.session == grant.session);
+        let earlier = options.facts.declines.iter().position(|decline| decline.session == grant.session);
         let pause = earlier.map_or(Duration::ZERO, |_| REPEAT_PAUSE);
-        options.declines.retain(|decline| decline.session != grant.session);
+        options.facts.declines.retain(|decline| decline.session != grant.session);
         // The grant of an external worker names only the node through which the worker has fetched the task.
         let worker = self.runners.worker_of(id, grant.number).unwrap_or(grant.node);
-        options.declines.push(Decline { worker, session: grant.session, could_run });
+        options.facts.declines.push(Decline { worker, session: grant.session, could_run });
         self.records.set_options(id, options.into());
         self.wait(id, grant, step.time + pause, ProcessStatus::Over, step);
     }
@@ -99,12 +100,12 @@ impl Tasks {
         // If this worker has declined the task before, the task may have tried all workers, and avoiding them all would
         // express no preference. So the task forgets the workers that have only passed it on, as it does when the list
         // is full.
-        let has_returned = options.declines.iter().any(|decline| decline.worker == worker);
-        if has_returned || options.declines.len() >= MAX_PAUSED_ON {
-            options.declines.retain(|decline| !decline.could_run && decline.session != grant.session);
+        let has_returned = options.facts.declines.iter().any(|decline| decline.worker == worker);
+        if has_returned || options.facts.declines.len() >= MAX_PAUSED_ON {
+            options.facts.declines.retain(|decline| !decline.could_run && decline.session != grant.session);
         }
-        if options.declines.len() < MAX_PAUSED_ON {
-            options.declines.push(Decline { worker, session: grant.session, could_run: true });
+        if options.facts.declines.len() < MAX_PAUSED_ON {
+            options.facts.declines.push(Decline { worker, session: grant.session, could_run: true });
         }
         self.records.set_options(id, options.into());
     }

@@ -3,7 +3,7 @@
 
 use crate::tasks::Tasks;
 use crate::types::TaskId;
-use crate::{ClusterChange, Depth, Options, Step, TaskStage};
+use crate::{ClusterChange, Depth, Step, TaskStage};
 
 impl Tasks {
     /// Moves the tasks that a waiting attempt needs below it.
@@ -22,7 +22,7 @@ impl Tasks {
             return;
         }
         self.permits.set_depth(id, depth);
-        self.requeue(id, |record| record.options = Options { depth, ..record.options.unpack() }.into());
+        self.requeue(id, |record| record.options = record.options.with_facts(|facts| facts.depth = depth));
         if self.is_queued(id) {
             step.changes.push(ClusterChange::Due(id));
         }

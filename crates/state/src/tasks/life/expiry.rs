@@ -3,7 +3,7 @@
 //! A record expires after its retention period (`keep`), which is an hour by default. But a task that fails on Friday
 //! night should still be replayable on Monday. So if the submitter has chosen no period, a dead task only loses its
 //! idempotency key at that time, and its record is **retained for replay** (D46 in `docs/internals/rules.md`). The
-//! stored flag for this is [`Options::is_lingering`].
+//! stored flag for this is [`is_lingering`](crate::TaskFacts::is_lingering).
 //!
 //! When memory is short, two classes of records are **evicted** before they expire: first the records whose outcome a
 //! client has acknowledged, and then the retained records. Done and cancelled tasks may move to the `archive` instead.
@@ -11,12 +11,12 @@
 //! `expire_one` handles the end of a retention period. `evict_early` evicts the records that `next_to_evict` chooses.
 //! That choice is fair among *teams*: a team consists of the task types under a prefix that has a quota of its own.
 
+use crate::TaskStage;
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_PER_COMMAND, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
 use crate::tasks::records::prefixes::RecordsByPrefix;
 use crate::tasks::{Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
-use crate::{Options, TaskStage};
 
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. `pressure` tells how full the quota
@@ -149,7 +149,7 @@ impl Tasks {
     /// new task. An alias lets a search by that key still find this task.
     fn retain_for_replay(&mut self, id: TaskId) {
         // The flag postpones the record's expiry, so `requeue` also updates its position in the queue.
-        self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
+        self.requeue(id, |record| record.options = record.options.with_facts(|facts| facts.is_lingering = true));
         // The task's steps, signals and other attachments stop counting against the quota of its prefix, too.
         self.forget_attachments(id);
         let record = self.records[&id].clone().into_record();

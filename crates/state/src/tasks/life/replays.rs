@@ -30,8 +30,8 @@ numbered! {
     /// A request to replay tasks, a limited number at a time.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct Replay {
-        /// At most 1,024 tasks, in the order of their [origins](Options::origin). The origin is the first task that
-        /// tried the same work, so each task then comes after those that it needs.
+        /// At most 1,024 tasks, in the order of their [origins](crate::TaskFacts::origin). The origin is the first
+        /// task that tried the same work, so each task then comes after those that it needs.
         pub tasks: Vec<TaskId>,
         /// Their kinds, and the kinds of their hooks. The client must be allowed to submit them.
         pub kinds: BTreeSet<String>,
@@ -227,7 +227,7 @@ impl Tasks {
         (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
         let (from_step, trace, trace_state) =
             (request.from_step.clone(), request.trace.clone(), request.trace_state.clone());
-        let kept_steps = request.kept_steps.clone();
+        let kept_steps = request.kept_steps.clone().into_boxed_slice();
         task.options = Options { from_step, kept_steps, trace, trace_state, parent: request.parent, ..task.options };
         Ok((task, lacks))
     }

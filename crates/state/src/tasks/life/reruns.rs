@@ -38,7 +38,7 @@ impl Options {
     /// work again: it is a replay itself, or the undo task of a step.
     #[must_use]
     pub fn is_replayable_if_cancelled(&self) -> bool {
-        self.replay_of.is_some() || self.undoes_step
+        self.replay_of.is_some() || self.facts.undoes_step
     }
 }
 
@@ -97,7 +97,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let mut options = options.unpack();
-        options.job = self.jobs.resume_for(dead);
+        options.facts.job = self.jobs.resume_for(dead);
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
@@ -106,7 +106,7 @@ impl Tasks {
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
         if self.rules.links_replays() {
-            options.origin = Some(Box::new(self.origin_of(old)));
+            options.facts.origin = Some(Box::new(self.origin_of(old)));
         } else if spec.once_key.is_some() {
             // Without links, the record of a replay is the only sign that its dead task was replayed. Suppose that
             // `old` is a replay that an operator has *purged*, which cancels it and sets its retention period to zero.
@@ -116,7 +116,7 @@ impl Tasks {
         }
 
         // Create the new task. Its steps are copied first, under the id that `create` is about to assign.
-        let (in_doubt_mark, is_member) = (self.in_doubt_mark_of_replay(old), options.job.is_some());
+        let (in_doubt_mark, is_member) = (self.in_doubt_mark_of_replay(old), options.facts.job.is_some());
         let options = self.inherit_steps(old, self.records.last_id().next(), options);
         let id = self.create(&spec, Some(&plan), options.into(), step);
         // Hooks are scheduled at a special nesting depth, which their repetitions keep.

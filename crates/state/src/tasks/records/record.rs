@@ -513,7 +513,7 @@ impl Record {
     /// Copies the beginning of a command line to the options before the input is dropped. All commands have the same
     /// task type, so lists could otherwise not show what has run (D53).
     fn keep_input_start(&mut self) {
-        self.options = Options { input_start: self.input_start(), ..self.options.unpack() }.into();
+        self.options = self.options.with_facts(|facts| facts.input_start = self.input_start());
     }
 
     fn outcome_bytes(&self) -> usize {

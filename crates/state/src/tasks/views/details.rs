@@ -18,7 +18,7 @@ use crate::tasks::{
     LimitWait, PlanView, Progress, Runner, StoppingAttempt, TaskDefinition, TaskStage, TaskView, Tasks,
 };
 use crate::types::{Attempt, ClusterTime, TaskId};
-use crate::{Options, StepPause, StepRecord};
+use crate::{StepPause, StepRecord};
 
 numbered! {
     /// One task in the answer to [`Query::Details`](crate::Query::Details).
@@ -117,7 +117,7 @@ impl TaskDetails {
     #[must_use]
     pub fn is_output_evictable(&self) -> bool {
         // `is_lingering` is the stored flag of a record that is retained for replay.
-        let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
+        let is_unused = self.definition.options.facts.is_lingering && self.stage != TaskStage::Done;
         self.is_acknowledged || self.is_delivered || self.is_past_keep || is_unused
     }
 }
@@ -178,11 +178,12 @@ impl Tasks {
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         // The input of a task is dropped when it is done. If it ran a command, its options keep the beginning of the
         // command line.
-        let kept_input_start = definition.options.input_start.take();
+        let kept_input_start = definition.options.facts.input_start.take();
         if part == TaskPart::Input {
             // A purge sets the retention period to zero, which a replay must not inherit.
             definition.spec.keep = self.keep_before_purge(task);
-            clear_recorded_facts(&mut definition.options);
+            // Nor does a replay inherit a hook's permission to read the record of the failed task.
+            definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
         } else {
             definition.clear_input();
             // A task repeats earlier work if it is a replay, or has a predecessor in its chain of replays and retries.
@@ -191,7 +192,7 @@ impl Tasks {
             let is_repetition =
                 definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
             if is_repetition {
-                definition.options.origin = Some(Box::new(self.origin_of(task)));
+                definition.options.facts.origin = Some(Box::new(self.origin_of(task)));
             }
         }
 
@@ -237,29 +238,4 @@ impl Tasks {
         }
         Some(details)
     }
-}
-
-/// Clears the options that the state has set to record facts about one task, as opposed to the submitter's choices.
-///
-/// A client builds a replay by copying the options, and these facts do not describe the new task.
-fn clear_recorded_facts(options: &mut Options) {
-    // The task's relation to earlier tasks: the original that it repeats, and the earlier uses of its idempotency key.
-    options.origin = None;
-    options.key_round = 0;
-
-    // Its role as an undo task: the step that it undoes, and the longer retries that it gets for that.
-    options.undone_step = None;
-    options.is_patient = false;
-
-    // The events of its own life: restarts, pauses, retention for replay, and the GPUs and workers of its attempts.
-    options.restarts = 0;
-    options.is_begun_run = false;
-    options.was_paused = false;
-    options.has_crashed = false;
-    options.is_lingering = false;
-    options.granted_gpus.clear();
-    options.declines.clear();
-
-    // Its permission, as a failure hook, to read the record of the failed task.
-    options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
 }

@@ -19,6 +19,6 @@ fn only_a_done_command_keeps_the_beginning_of_its_input() {
 
         let stored =
             world.state.parts().tasks.details(&[id], TaskPart::Input, world.state.time()).remove(0).unwrap().definition;
-        assert_eq!((stored.spec.payload.len(), stored.options.input_start), (0, None));
+        assert_eq!((stored.spec.payload.len(), stored.options.facts.input_start), (0, None));
     }
 }

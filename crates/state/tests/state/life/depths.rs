@@ -15,7 +15,7 @@ fn depths(kinds: &[&str], do_parents_end: bool) -> Vec<usize> {
             world.finish(parent.task, parent.fence, done(""));
         }
         parent = Some(Parent { task, fence: world.assign(task, 1) });
-        depths.push(world.details(task).definition.options.depth.index());
+        depths.push(world.details(task).definition.options.facts.depth.index());
     }
     depths
 }

@@ -151,7 +151,7 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;
         let ids = Vec::from_iter(page.tasks.iter().map(|task| task.id));
         for task in client.describe(&ids).await?.iter().flatten() {
-            retained += u64::from(task.definition.options.is_lingering);
+            retained += u64::from(task.definition.options.facts.is_lingering);
             counts.add(task);
         }
         before = page.next;
@@ -178,7 +178,7 @@ struct DeadCounts {
 
 impl DeadCounts {
     fn add(&mut self, task: &TaskDetails) {
-        let count = if task.definition.options.is_lingering { &mut self.older } else { &mut self.recent };
+        let count = if task.definition.options.facts.is_lingering { &mut self.older } else { &mut self.recent };
         // The list leaves out tasks that were replayed, and the children of steps.
         *count += u64::from(dead_tasks::is_listed(task));
     }
@@ -221,7 +221,7 @@ mod tests {
         let (mut counts, both) =
             (DeadCounts::default(), "1 recent dead task and 1 older one, failed or lost without a replay");
         for (is_lingering, message) in [(true, None), (false, Some(both))] {
-            task.definition.options.is_lingering = is_lingering;
+            task.definition.options.facts.is_lingering = is_lingering;
             counts.add(&task);
             assert_eq!(counts.message(false).as_deref(), message);
         }

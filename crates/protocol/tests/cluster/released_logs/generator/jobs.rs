@@ -67,5 +67,5 @@ impl Generator<'_> {
 }
 
 fn is_member(task: &TaskDetails, job: &JobRef) -> bool {
-    task.definition.options.job.as_ref().is_some_and(|it| it.name == job.name)
+    task.definition.options.facts.job.as_ref().is_some_and(|it| it.name == job.name)
 }

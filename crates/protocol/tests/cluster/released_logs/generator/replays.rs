@@ -57,10 +57,10 @@ impl Generator<'_> {
         let fits = |it: &TaskDetails| match wish {
             0..=1 => it.stage == TaskStage::Cancelled && it.definition.options.is_replayable_if_cancelled(),
             2 => it.stage.is_dead() && is_pinned(it.task, &all),
-            3 => it.stage.is_dead() && it.definition.options.undoes_step,
+            3 => it.stage.is_dead() && it.definition.options.facts.undoes_step,
             4..=5 => it.stage.is_dead() && it.steps > 0,
             6..=7 => it.stage.is_dead() && it.unmet.is_some(),
-            8 => it.stage.is_dead() && (it.definition.options.is_lingering || it.is_closing),
+            8 => it.stage.is_dead() && (it.definition.options.facts.is_lingering || it.is_closing),
             _ => it.stage.is_dead(),
         };
         Some(self.pick(|it| it.replay.is_none() && fits(it))?.task)

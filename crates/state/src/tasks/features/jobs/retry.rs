@@ -29,7 +29,7 @@ use crate::numbered::Numbered as _;
 use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::{Removal, Tasks};
 use crate::types::{JobId, TaskId};
-use crate::{Options, PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
+use crate::{PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition, TaskFacts};
 
 impl Tasks {
     /// Gives the next portion of the selected members new tasks, and resumes the job.
@@ -64,10 +64,10 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
-            // These options are copied from the old task because they add to the new task's size, which decides where
+            // These facts are copied from the old task because they add to the new task's size, which decides where
             // the portion ends. Nodes of all releases must end it at the same member.
-            let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
-            task.options = Options { job, depth, has_steps, resumes, ..task.options };
+            let TaskFacts { job, depth, has_steps, resumes, .. } = self.records[&old].record().options().facts;
+            task.options.facts = TaskFacts { job, depth, has_steps, resumes, ..TaskFacts::default() };
             // The uploads of the retry come last, so that their files replace earlier ones.
             task.options.uploads.retain(|hash| !retry.uploads.contains(hash));
             task.options.uploads.extend(&retry.uploads);

@@ -258,13 +258,13 @@ impl Job {
         require(!belongs_elsewhere && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
         spec.priority = self.settings.priority.unwrap_or(spec.priority);
         // The job has an owner if a workflow's step has created it. Its members are then children of that workflow.
-        options.is_child = self.owner.is_some();
+        options.facts.is_child = self.owner.is_some();
         options.submitter = options.submitter.or_else(|| self.submitter.clone());
-        if !options.is_child {
+        if !options.facts.is_child {
             // The job's name is the default tenant. Tenants take turns, so a large job blocks no other work (J11).
             options.tenant.get_or_insert_with(|| self.name.clone());
         }
-        options.job = Some(JobMembership { id, name: self.name.clone(), number });
+        options.facts.job = Some(JobMembership { id, name: self.name.clone(), number });
         Ok(TaskDefinition { spec, plan, options })
     }
 

@@ -92,7 +92,7 @@ impl Tasks {
     pub(in crate::tasks) fn give_child_keys(&self, (job, first): (JobId, u64), members: &mut [TaskDefinition]) {
         let Some(owner) = self.jobs.owner(job) else { return };
         let record = self.records[&owner].record();
-        let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
+        let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().facts.restarts);
 
         // Usually the parent is in the same line as its root. The exception is a parent that has inherited its key from
         // a child of an earlier line (see `key_to_inherit`). The rounds of that line will be removed, so the new
@@ -112,7 +112,7 @@ impl Tasks {
         for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
             let place = hash_of(&(&spec.payload, &spec.kind, step_name, number, parent.place, parent.round));
             let round = self.workflows.lines.next_round(parent.line, place);
-            options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
+            options.facts.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
         }
     }
 
@@ -233,7 +233,7 @@ fn key_of_parent(record: &Record) -> ChildKey {
             line,
             is_local,
             place: hash_of(&(idempotency_key, is_local.then_some(line))),
-            round: record.options.unpack().key_round,
+            round: record.options.unpack().facts.key_round,
         }
     })
 }

@@ -131,10 +131,10 @@ impl Tasks {
         let mut undo = Arc::unwrap_or_clone(definition);
         // A failure of the undo task would leave the work of the step in place (W10). So `undoes_step` makes the worker
         // pause the task if it cannot read the input, and `is_patient` makes the task retry for hours.
-        undo.options.undoes_step = true;
-        undo.options.is_patient = self.rules.has_patient_undo_tasks();
+        undo.options.facts.undoes_step = true;
+        undo.options.facts.is_patient = self.rules.has_patient_undo_tasks();
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
-        undo.options.undone_step = self.rules.names_undone_steps().then(undone);
+        undo.options.facts.undone_step = self.rules.names_undone_steps().then(undone);
         // The closing task gets no further attempt, and the undo task starts without a delay.
         let undo_task = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), context);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(undo_task));

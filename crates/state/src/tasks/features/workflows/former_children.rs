@@ -36,7 +36,7 @@ use super::{NewChildren, StepChildren, StepKind, StepRecord};
 use crate::answer::require;
 use crate::tasks::Tasks;
 use crate::types::{JobId, TaskId};
-use crate::{Options, RefusalCode, Refused, Step, TaskDefinition, TaskSpec, TaskStage, TaskState};
+use crate::{RefusalCode, Refused, Step, TaskDefinition, TaskFacts, TaskSpec, TaskStage, TaskState};
 
 /// The job with the former children of a step, and the task that has submitted them.
 type Former = (JobId, TaskId);
@@ -148,12 +148,12 @@ impl Tasks {
 
         // The former child has no result. Its steps pass to the id that the new task is about to get.
         let new_id = self.records.last_id().next();
-        let inherited = self.inherit_steps(former_task, new_id, options);
-        // `inherit_steps` returns the options for an ordinary replay, whose steps derive their idempotency keys from
+        let mut options = self.inherit_steps(former_task, new_id, options);
+        // `inherit_steps` sets the facts of an ordinary replay, whose steps derive their idempotency keys from
         // `resumes` and `key_round`. The steps of a child derive them from `child_key` instead, so the first two are
         // cleared. The new child keeps the former child's key, unless work under that key was undone.
-        let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
-        let options = Options { resumes: None, key_round: 0, inherits_key: false, child_key, ..inherited };
+        let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| options.facts.child_key.take());
+        options.facts = TaskFacts { resumes: None, key_round: 0, inherits_key: false, child_key, ..options.facts };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
         // Note the new child as the successor of the former one.
         self.link(former_task, task);
@@ -229,7 +229,7 @@ impl Tasks {
     }
 
     fn has_restarted(&self, task: TaskId) -> bool {
-        self.records[&task].record().options.unpack().restarts > 0
+        self.records[&task].record().options.unpack().facts.restarts > 0
     }
 }
 

@@ -49,7 +49,7 @@ use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::tasks::{Record, Tasks};
 use crate::types::{JobId, TaskId};
-use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
+use crate::{Options, RefusalCode, Refused, TaskFacts, TaskSpec, TaskStage};
 
 /// The first task in a chain of replays. The *keys* of their steps, which are the idempotency keys that the steps pass
 /// to other systems, are derived from this task. So these keys stay the same in every replay.
@@ -184,18 +184,19 @@ impl Tasks {
 
     /// Lets the replay `id` inherit the steps and the schedule of its original, and returns the replay's completed
     /// `options`. The replay of an undo task is an undo task, too.
-    pub(in crate::tasks) fn inherit_steps(&mut self, original: TaskId, id: TaskId, options: Options) -> Options {
+    pub(in crate::tasks) fn inherit_steps(&mut self, original: TaskId, id: TaskId, mut options: Options) -> Options {
         // If the original is an undo task, the step that it has failed to undo remembers this replay.
         self.workflows.edit_failed_undo(original, |step| step.undo_replay = Some(id));
         let old_options = self.records[&original].record().options();
         let replayed_schedule = schedule_of_run(&old_options).map(str::to_owned);
-        // These options mark an undo task, name its step, and give it the long retries of such a task.
-        let Options { undoes_step, undone_step, is_patient, .. } = old_options;
+        // These facts mark an undo task, name its step, and give it the long retries of such a task.
+        let TaskFacts { undoes_step, undone_step, is_patient, .. } = old_options.facts;
+        options.facts = TaskFacts { replayed_schedule, undoes_step, undone_step, is_patient, ..options.facts };
         // If a signal-with-start has started the original, the replay gets the definition of the next task to start.
         self.pass_starter(original, id);
         // If the original is a job's member that has restarted with a new input, its retry continues with that input.
         self.pass_round_input(original, id);
-        self.pass_steps(original, id, Options { replayed_schedule, undoes_step, undone_step, is_patient, ..options })
+        self.pass_steps(original, id, options)
     }
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
@@ -219,11 +220,12 @@ impl Tasks {
             || !stage.is_final()
             || stage == TaskStage::Done
         {
-            return Options { has_steps: false, resumes: None, key_round: 0, ..options };
+            options.facts = TaskFacts { has_steps: false, resumes: None, key_round: 0, ..options.facts };
+            return options;
         }
 
         // Decide from what the keys of the new task's steps are derived.
-        let Options { key_round, restarts, .. } = original.options.unpack();
+        let TaskFacts { key_round, restarts, .. } = original.options.unpack().facts;
         // `key_round` is a part of the keys of the steps: it counts the earlier tasks with the same idempotency key
         // whose steps were undone. It starts again at zero if the steps get new keys.
         let key_round = if has_undone_steps { 0 } else { key_round };
@@ -266,7 +268,8 @@ impl Tasks {
 
         self.pass_queue(from, to);
         let inherits_key = resumes.is_some() && self.rules.replays_keep_keys();
-        Options { has_steps, resumes, key_round, restarts, inherits_key, ..options }
+        options.facts = TaskFacts { has_steps, resumes, key_round, restarts, inherits_key, ..options.facts };
+        options
     }
 
     /// Lets a replay skip the inherited steps that follow a repeated one, whose new outcome may lead the code past them.

@@ -100,8 +100,8 @@ impl Tasks {
         // Count the restart, and set the new input.
         self.records.edit(id, |record| {
             let mut options = record.options.unpack();
-            options.restarts = options.restarts.saturating_add(1);
-            options.is_begun_run = has_begun && schedule_of_run(&record.options()).is_some();
+            options.facts.restarts = options.facts.restarts.saturating_add(1);
+            options.facts.is_begun_run = has_begun && schedule_of_run(&record.options()).is_some();
             record.options = options.into();
         });
         self.replace_input(id, restart.input.clone(), restart.headers.clone());

@@ -37,7 +37,7 @@ use crate::table::{Row, Table};
 use crate::tasks::definition::once_keys::is_drawn_key;
 use crate::tasks::{Record, Tasks};
 use crate::types::{ClusterTime, TaskId};
-use crate::{Options, PackedOptions, TaskSpec, TaskStage};
+use crate::{PackedOptions, TaskSpec, TaskStage};
 
 /// All retired keys, by their hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(super) struct RetiredKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetiredKey {
     line: TaskId,
-    /// The [`Options::key_round`] of the next task with the key.
+    /// The [`key_round`](crate::TaskFacts::key_round) of the next task with the key.
     round: u32,
     /// The time at which the key is forgotten, unless its line still has a record.
     until: ClusterTime,
@@ -91,9 +91,9 @@ impl Tasks {
         // If no key is retired, the key need not be hashed.
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
         if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&hash_of(key))) {
-            // The option `resumes` names the first task of the line, and so makes the new task a part of it.
+            // The fact `resumes` names the first task of the line, and so makes the new task a part of it.
             let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
-            *options = Options { resumes, key_round: round, ..options.unpack() }.into();
+            *options = options.with_facts(|facts| (facts.resumes, facts.key_round) = (resumes, round));
         }
     }
 
@@ -120,7 +120,7 @@ impl Tasks {
         // If the root ends without a result, its own steps are undone, so the next task needs a new round.
         let stage = root.state().stage();
         let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
-        let round = options.key_round.saturating_add(is_undone.into());
+        let round = options.facts.key_round.saturating_add(is_undone.into());
 
         // Retire the key if the root's own steps were ever undone, or the steps of a descendant were. The rounds of
         // descendants are stored separately with the line (`has_rounds`).

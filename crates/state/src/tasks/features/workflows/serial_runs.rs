@@ -44,7 +44,7 @@ impl Tasks {
     pub(super) fn has_begun(&self, id: TaskId) -> bool {
         // This visits all steps. `attempt` is the last attempt that has changed a step, and zero if none has.
         self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
-            || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().is_begun_run)
+            || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().facts.is_begun_run)
     }
 
     /// Returns true if a task is a run of this schedule that has begun, and so reserves the schedule's key.
@@ -59,5 +59,5 @@ impl Tasks {
 
 /// Returns the schedule of a run, or of the replay of one.
 pub(super) fn schedule_of_run(options: &Options) -> Option<&str> {
-    options.schedule.as_deref().or(options.replayed_schedule.as_deref())
+    options.schedule.as_deref().or(options.facts.replayed_schedule.as_deref())
 }

@@ -184,7 +184,7 @@ impl Tasks {
         // A task's *origin* is the first task of its work. `start` makes each task its own origin, whereas the origin
         // of a replay is an earlier task.
         let is_own_origin = |task: &TaskId| {
-            let origin = self.records.get(task).and_then(|stored| stored.record().options().origin);
+            let origin = self.records.get(task).and_then(|stored| stored.record().options().facts.origin);
             origin.is_some_and(|origin| origin.task == *task)
         };
         self.newest_with_key(key).filter(is_own_origin)
@@ -260,10 +260,11 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let TaskDefinition { spec, plan, options } = &*starter.next;
-        // The new task is its own origin: the option has the id that `create` is about to assign, and the key. So the
+        // The new task is its own origin: that fact has the id that `create` is about to assign, and the key. So the
         // task can be found by the key, although it has no idempotency key.
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
-        let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
+        let mut options = options.clone();
+        options.facts.origin = Some(Box::new(origin));
         let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);
         // A done predecessor hands over its queued signals. Any other keeps them, and passes on only the ids by which
         // duplicates are recognised.

@@ -339,9 +339,10 @@ impl Tasks {
                 (record.failures, record.deaths) = (0, 0);
             }
             let is_attached = record.options().attached_to.is_some();
-            let options = record.options.unpack();
+            let mut options = record.options.unpack();
+            options.facts.has_steps = true;
             let is_detached = options.is_detached || is_attached;
-            record.options = Options { has_steps: true, attached_to: None, is_detached, ..options }.into();
+            record.options = Options { attached_to: None, is_detached, ..options }.into();
         });
     }
 }

@@ -148,7 +148,7 @@ impl Tasks {
     /// Records that a task has paused, so that its later attempts know that a client may have replaced its input.
     pub(super) fn note_pause(&mut self, id: TaskId) {
         let mut options = self.records[&id].record().options.unpack();
-        if self.rules.records_pauses() && !std::mem::replace(&mut options.was_paused, true) {
+        if self.rules.records_pauses() && !std::mem::replace(&mut options.facts.was_paused, true) {
             self.records.set_options(id, options.into());
         }
     }

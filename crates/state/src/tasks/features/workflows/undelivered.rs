@@ -76,7 +76,8 @@ impl Tasks {
     fn strands_signals(&self, dead: TaskId) -> bool {
         // A *successor* is the task that follows the dead one, such as its replay. A new submission with the same
         // idempotency key is a successor, too, but it inherits nothing. Unlike a replay, it has no `origin`.
-        let is_new = |next: TaskId| self.records.get(&next).is_some_and(|it| it.record().options().origin.is_none());
+        let is_new =
+            |next: TaskId| self.records.get(&next).is_some_and(|it| it.record().options().facts.origin.is_none());
         self.lineages.successor(dead).is_none_or(is_new) && self.parent_of_dead(dead).is_none()
     }
 }

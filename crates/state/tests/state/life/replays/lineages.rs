@@ -59,7 +59,7 @@ fn a_submission_under_a_freed_key_has_no_older_origin_than_a_task_that_it_needs(
     world.expire();
     world.successor(TaskId(2));
     let replay = world.successor(second);
-    assert_eq!(world.details(replay).definition.options.origin.unwrap().task, second);
+    assert_eq!(world.details(replay).definition.options.facts.origin.unwrap().task, second);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn the_replays_of_version_8_become_successors() {
     world.upgrade();
     world.reload();
     assert_eq!(named(&world), Some((third, true)));
-    assert_eq!(world.details(third).definition.options.origin.unwrap().task, first);
+    assert_eq!(world.details(third).definition.options.facts.origin.unwrap().task, first);
 
     world.end_with(third, done(""));
     world.idle(STANDARD_KEEP);

@@ -5,7 +5,7 @@ use tenure_state::bounds::{MIN_KEEP, RETIRED_KEY_KEEP};
 
 impl World {
     fn child_key(&self, id: TaskId) -> String {
-        self.details(id).definition.options.child_key.unwrap().text("tenure")
+        self.details(id).definition.options.facts.child_key.unwrap().text("tenure")
     }
 
     /// Runs a tree in which each parent has two children and fails. The tasks at these positions in preorder have an undo
@@ -179,8 +179,7 @@ fn no_client_gives_a_task_the_key_of_a_child() {
     let mut world = limited();
     let live = world.start();
     let child = world.spawn(live, 1)[0];
-    let options =
-        with_fields!(Options { child_key: world.details(child).definition.options.child_key, ..Options::new() });
-    let forged = with_fields!(TaskDefinition { options, ..task().into() });
+    let mut forged = TaskDefinition::from(task());
+    forged.options.facts.child_key = world.details(child).definition.options.facts.child_key;
     assert_eq!(code_of(world.client(Operation::submit(vec![forged]))), RefusalCode::CLAIMED_STEPS);
 }

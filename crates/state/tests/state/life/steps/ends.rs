@@ -42,7 +42,7 @@ fn the_undo_task_of_a_step_is_known_as_one_and_has_no_steps() {
     let by = world.steps(id)[0].undone_by.unwrap();
     world.reload();
     let options = world.details(by).definition.options;
-    assert!(options.undoes_step && !options.has_steps);
+    assert!(options.facts.undoes_step && !options.facts.has_steps);
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_replay_keeps_the_queue_and_continues_the_round_even_after_an_undo() {
         let replay = world.replay(id);
         world.reload();
         assert_eq!(world.input_of(replay), "newest");
-        assert_eq!(world.details(replay).definition.options.restarts, 1);
+        assert_eq!(world.details(replay).definition.options.facts.restarts, 1);
         let live = world.grant_next(replay);
         let taken = ["a", "b"].map(|name| world.take_item(live, name));
         assert_eq!(taken, ["tea", "cups"].map(|item| Some(Bytes::from(item))));

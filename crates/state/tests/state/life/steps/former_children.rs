@@ -48,7 +48,7 @@ fn a_child_continues_also_in_a_later_part() {
     assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending, TaskStage::Done, TaskStage::Pending]);
     assert!(matches!(world.view(children[2]).state, TaskState::Done { output, .. } if output == "packed"));
     let pot = world.details(children[1]);
-    assert_eq!((pot.steps, pot.definition.options.restarts), (1, 1));
+    assert_eq!((pot.steps, pot.definition.options.facts.restarts), (1, 1));
 }
 
 #[test]

@@ -23,8 +23,8 @@ impl World {
     /// Returns the names of the steps of a task, and the task whose keys they have.
     fn inheritance(&self, id: TaskId) -> (Vec<String>, Option<TaskId>) {
         let (options, steps) = (self.details(id).definition.options, self.steps(id));
-        assert_eq!(options.has_steps, !steps.is_empty());
-        (steps.into_iter().map(|step| step.name).collect(), options.resumes.map(|first| first.task))
+        assert_eq!(options.facts.has_steps, !steps.is_empty());
+        (steps.into_iter().map(|step| step.name).collect(), options.facts.resumes.map(|first| first.task))
     }
 }
 
@@ -41,7 +41,7 @@ fn each_replay_of_a_line_has_the_keys_of_the_first_task() {
         world.reload();
     }
     assert_eq!(world.inheritance(id), (vec!["b".to_owned(), "a".to_owned()], Some(first)));
-    assert_eq!(world.details(id).definition.options.resumes.unwrap().once_key.as_deref(), Some("order"));
+    assert_eq!(world.details(id).definition.options.facts.resumes.unwrap().once_key.as_deref(), Some("order"));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn only_the_steps_and_replays_after_an_upgrade_follow_its_rules() {
     world.store(live, "new");
     world.reload();
     assert_eq!(Vec::from_iter(world.steps(replay).iter().map(|step| step.is_required)), [false, false, true]);
-    assert!(!world.details(replay).definition.options.inherits_key, "its attempts have used another key");
+    assert!(!world.details(replay).definition.options.facts.inherits_key, "its attempts have used another key");
 }
 
 #[test]
@@ -179,10 +179,10 @@ fn each_replay_of_an_undo_task_is_known_as_one() {
         world.finish(undo, fence, failed("no", false));
         undo = world.replay(undo);
         world.reload();
-        assert!(world.details(undo).definition.options.undoes_step);
+        assert!(world.details(undo).definition.options.facts.undoes_step);
     }
     let replay = world.replay(id);
-    assert!(!world.details(replay).definition.options.undoes_step);
+    assert!(!world.details(replay).definition.options.facts.undoes_step);
 }
 
 #[test]
@@ -221,15 +221,16 @@ fn a_restored_cluster_holds_the_replay_of_a_cancelled_replay_that_runs_at_most_o
 fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
     let mut world = limited();
     let resumes = Some(Box::new(Resumed { task: TaskId(1), once_key: None }));
-    let plain = Options::new;
-    for options in [
-        with_fields!(Options { resumes, ..plain() }),
-        with_fields!(Options { has_steps: true, ..plain() }),
-        with_fields!(Options { key_round: 1, ..plain() }),
-        with_fields!(Options { is_child: true, ..plain() }),
-        with_fields!(Options { undoes_step: true, ..plain() }),
-        with_fields!(Options { replayed_schedule: Some("s".into()), ..plain() }),
+    let plain = TaskFacts::default;
+    for facts in [
+        TaskFacts { resumes, ..plain() },
+        TaskFacts { has_steps: true, ..plain() },
+        TaskFacts { key_round: 1, ..plain() },
+        TaskFacts { is_child: true, ..plain() },
+        TaskFacts { undoes_step: true, ..plain() },
+        TaskFacts { replayed_schedule: Some("s".into()), ..plain() },
     ] {
+        let options = with_fields!(Options { facts, ..Options::new() });
         let forged = with_fields!(TaskDefinition { options, ..task().into() });
         assert_eq!(code_of(world.client(Operation::submit(vec![forged]))), RefusalCode::CLAIMED_STEPS);
     }

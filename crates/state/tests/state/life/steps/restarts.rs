@@ -27,7 +27,7 @@ fn a_restart_applies_its_effects_and_the_next_grant_has_its_input_and_headers() 
         world.changes.iter().find_map(|it| if let ClusterChange::Assigned(task) = it { Some(task) } else { None });
     let (spec, options) = granted.map(|it| (&it.spec, it.options.unpack())).unwrap();
     assert_eq!(spec.payload, "next");
-    assert_eq!((options.restarts, options.headers["month"].as_str()), (1, "2"));
+    assert_eq!((options.facts.restarts, options.headers["month"].as_str()), (1, "2"));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_refused_result_fails_its_task_in_version_8() {
     let mut world = World::with_version(Version::V8);
     let (id, _) = finish_after_charge(&mut world, Outcome::Done { output: Bytes::new(), effects: adding(1) });
     assert_eq!(world.state.task_stage(id), Some(TaskStage::Failed));
-    assert!(!world.details(world.steps(id)[0].undone_by.unwrap()).definition.options.is_patient);
+    assert!(!world.details(world.steps(id)[0].undone_by.unwrap()).definition.options.facts.is_patient);
 }
 
 /// Ends an attempt whose step has an undo task and has filled the counter. Returns the task and its steps before that.

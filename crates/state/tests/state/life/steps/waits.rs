@@ -138,6 +138,6 @@ fn the_first_step_detaches_a_task_from_its_submitter() {
     world.client(Operation::submit(vec![attached]));
     let live = world.grant_next(TaskId(1));
     world.store(live, "a");
-    let Options { attached_to, is_detached, has_steps, .. } = world.details(live.0).definition.options;
-    assert_eq!((attached_to, is_detached, has_steps), (None, true, true));
+    let Options { attached_to, is_detached, facts, .. } = world.details(live.0).definition.options;
+    assert_eq!((attached_to, is_detached, facts.has_steps), (None, true, true));
 }
