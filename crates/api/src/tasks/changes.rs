@@ -6,18 +6,18 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_state::TaskChanges;
 
-use super::policy::with_attempt_settings;
+use super::options::{attempt_options, with_options};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 use crate::types::{AttemptSettings, Jitter};
 
-// The macro adds the fields `retries`, `timeout_ms`, `backoff_ms`, `backoff_max_ms` and `jitter`.
-with_attempt_settings! {
+with_options! {
     /// New options for tasks that run again. An option that is omitted keeps its current value.
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
     #[cfg_attr(test, derive(schemars::JsonSchema))]
     #[serde(deny_unknown_fields)]
     pub struct ChangedOptions {
+        ..attempt_options,
         /// The priority.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub priority: Option<i32>,
@@ -41,12 +41,10 @@ impl ChangedOptions {
     /// Converts these changes, together with the changed resources, into the form that the cluster accepts.
     pub fn with_resources(self, resources: BTreeMap<String, u64>) -> Result<TaskChanges, Diagnostic> {
         parse::resource_names(resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
-        let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter, priority, needs, headers, tenant, keep_ms } =
-            self;
         let mut changes = TaskChanges::new().resources(resources);
-        changes.policy = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter }.choices()?;
-        (changes.priority, changes.needs, changes.headers) = (priority, needs, headers);
-        (changes.tenant, changes.keep) = (tenant, keep_ms.map(Duration::from_millis));
+        changes.policy = AttemptSettings::from(&self).choices()?;
+        (changes.priority, changes.needs, changes.headers) = (self.priority, self.needs, self.headers);
+        (changes.tenant, changes.keep) = (self.tenant, self.keep_ms.map(Duration::from_millis));
         Ok(changes)
     }
 }

@@ -21,7 +21,7 @@ impl NewTask {
         task.options.tenant = self.tenant.clone().or(task.options.tenant).filter(|tenant| !tenant.is_empty());
         let session = self.attached_to.as_deref().map(parse::session).transpose();
         task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
-        task.options.survive_outage = Duration::from_millis(self.survive_outage_ms.unwrap_or_default());
+        self.set_plain_options(&mut task.options)?;
         task.options.module.clone_from(&self.module);
         task.options.headers.clone_from(&self.headers);
         task.options.uploads = super::uploads::named_in(&task.spec.kind, &task.spec.payload)?;
@@ -29,9 +29,7 @@ impl NewTask {
             parse::resource_names(self.resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
             task.options.resources = self.resources.iter().map(|(name, amount)| (name, *amount)).collect();
         }
-        let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, .. } = *self;
-        let settings = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter: self.jitter.clone() };
-        let choices = settings.choices()?;
+        let choices = AttemptSettings::from(self).choices()?;
         // The definition records which settings the submitter has chosen, because the worker's defaults apply to the
         // others.
         if choices != PolicyChoices::default() {

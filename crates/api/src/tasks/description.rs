@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tenure_state::{TaskDefinition, TaskDetails, When};
 
+use super::options::{plain_options, unless_default, with_options};
 use crate::endpoint::Name;
 use crate::types::{Delivery, Encoding, Jitter, Schema, encoded, millis};
 
@@ -42,51 +43,51 @@ impl From<&TaskDetails> for TaskInput {
     }
 }
 
-/// The options of a task. Options that the submission omitted are shown with their defaults.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
-#[non_exhaustive]
-pub struct TaskOptions {
-    /// The delivery guarantee: at least once or at most once.
-    pub delivery: Delivery,
-    /// The number of retries after failed attempts.
-    pub retries: u32,
-    /// The delay before the first retry.
-    pub backoff_ms: u64,
-    /// The maximum retry delay, if one is set.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_max_ms: Option<u64>,
-    /// The way in which the retry delay is randomized. Absent if it is the default, `quarter`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jitter: Option<Jitter>,
-    /// The time limit for each attempt. 0 means no limit.
-    pub timeout_ms: u64,
-    /// Tasks with a higher priority are assigned first.
-    pub priority: i32,
-    /// The retention period: how long the record is kept after the task has finished.
-    pub keep_ms: u64,
-    /// The labels that a node must have to run the task.
-    pub needs: BTreeMap<String, String>,
-    /// The resources that each attempt reserves on its worker. `memory` is in bytes.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub resources: BTreeMap<String, u64>,
-    /// The names of the concurrency and rate limits that apply to the task. Empty if the task is done or cancelled.
-    pub limits: Vec<String>,
-    /// A mutual exclusion key: tasks with the same value run one at a time. Null if the task is done or cancelled.
-    pub one_per: Option<String>,
-    /// The time for which an attempt keeps running while the cluster has no master, if this option is set.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub survive_outage_ms: Option<u64>,
-    /// The module that defines the task's function, if the submission has named one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub module: Option<String>,
-    /// For a schedule only: the delay before each run starts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_in_ms: Option<u64>,
-    /// For a schedule only: the time within which each run must finish.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deadline_in_ms: Option<u64>,
+with_options! {
+    /// The options of a task. Options that the submission omitted are shown with their defaults.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct TaskOptions {
+        /// The delivery guarantee: at least once or at most once.
+        pub delivery: Delivery,
+        /// The number of retries after failed attempts.
+        pub retries: u32,
+        /// The delay before the first retry.
+        pub backoff_ms: u64,
+        /// The maximum retry delay, if one is set.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub backoff_max_ms: Option<u64>,
+        /// The way in which the retry delay is randomized. Absent if it is the default, `quarter`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub jitter: Option<Jitter>,
+        /// The time limit for each attempt. 0 means no limit.
+        pub timeout_ms: u64,
+        /// Tasks with a higher priority are assigned first.
+        pub priority: i32,
+        /// The retention period: how long the record is kept after the task has finished.
+        pub keep_ms: u64,
+        /// The labels that a node must have to run the task.
+        pub needs: BTreeMap<String, String>,
+        /// The resources that each attempt reserves on its worker. `memory` is in bytes.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub resources: BTreeMap<String, u64>,
+        /// The names of the concurrency and rate limits that apply to the task. Empty if the task is done or cancelled.
+        pub limits: Vec<String>,
+        /// A mutual exclusion key: tasks with the same value run one at a time. Null if the task is done or cancelled.
+        pub one_per: Option<String>,
+        ..plain_options,
+        /// The module that defines the task's function, if the submission has named one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub module: Option<String>,
+        /// For a schedule only: the delay before each run starts.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub start_in_ms: Option<u64>,
+        /// For a schedule only: the time within which each run must finish.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub deadline_in_ms: Option<u64>,
+    }
 }
 
 impl From<&TaskDefinition> for TaskOptions {
@@ -101,7 +102,7 @@ impl From<&TaskDefinition> for TaskOptions {
             retries: policy.retries,
             backoff_ms: millis(policy.backoff),
             backoff_max_ms: policy.backoff_max.map(millis),
-            jitter: Jitter::unless_standard(policy.jitter),
+            jitter: unless_default(&policy.jitter),
             timeout_ms: millis(policy.timeout),
             priority: spec.priority,
             keep_ms: millis(spec.keep),
@@ -109,10 +110,10 @@ impl From<&TaskDefinition> for TaskOptions {
             resources: task.options.resources.to_map(),
             limits: limits.names.iter().cloned().collect(),
             one_per: limits.one_per.clone(),
-            survive_outage_ms: Some(millis(task.options.survive_outage)).filter(|&outage_ms| outage_ms > 0),
             module: task.options.module.clone(),
             start_in_ms: span_ms(task.plan.start),
             deadline_in_ms: span_ms(task.plan.deadline),
+            ..Self::with_plain_options(&task.options)
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod hooks;
 pub mod jobs;
 pub mod kinds;
 pub mod limits;
+mod options;
 pub mod outputs;
 pub mod parent;
 pub mod policy;

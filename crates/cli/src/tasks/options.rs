@@ -12,7 +12,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::parse;
-use tenure_api::types::{Delivery, Encoding, NewTask, millis};
+use tenure_api::types::{Delivery, Encoding, NewTask, TaskOptions, millis};
 use tenure_protocol::UnixTime;
 use tenure_sdk::error::Error;
 use tenure_state::bounds::MIN_KEEP;
@@ -21,6 +21,7 @@ use tenure_state::{Resources, When};
 pub(crate) use self::commands::{CommandOptions, command_task, folder, real_folder};
 use self::retries::RetryFlags;
 use crate::shell::output::Output;
+use crate::shell::times;
 use crate::shell::value::shown;
 
 /// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
@@ -28,10 +29,6 @@ use crate::shell::value::shown;
 pub(crate) struct TaskOptionArgs {
     #[command(flatten)]
     retry: RetryFlags,
-    /// Time limit for each attempt. A command that exceeds it receives SIGTERM, and SIGKILL at most two seconds later
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(help_heading = headings::RETRIES)]
-    attempt_timeout: Option<Duration>,
     /// Run each task at most once. If its worker dies, the task ends as `lost` instead of running again
     #[arg(long, help_heading = headings::RETRIES)]
     at_most_once: bool,
@@ -99,11 +96,6 @@ impl TaskOptionArgs {
             start_at: self.at.map(date_text),
             deadline_in_ms,
             deadline_at,
-            retries: self.retry.retries,
-            backoff_ms: self.retry.backoff_ms(),
-            backoff_max_ms: self.retry.backoff_max_ms(),
-            jitter: self.retry.jitter(),
-            timeout_ms: self.attempt_timeout.map(millis),
             priority: self.priority,
             needs: self.needs.iter().cloned().collect(),
             resources: self.resources.amounts()?.into_iter().filter(|(_, amount)| *amount > 0).collect(),
@@ -113,9 +105,18 @@ impl TaskOptionArgs {
             tenant: self.tenant.clone(),
             headers: self.headers.iter().cloned().collect(),
             keep_ms: self.keep.map(millis),
-            ..NewTask::default()
+            ..NewTask::from(self.retry.settings())
         })
     }
+}
+
+/// Returns the options that are shown only if they are set. Each has its flag, the phrase with which `task get` and
+/// `schedule get` introduce it, and its value.
+pub(super) fn shown_if_set(options: &TaskOptions) -> Vec<(&'static str, &'static str, Option<String>)> {
+    vec![
+        ("--one-per", "one per", options.one_per.clone()),
+        ("--survive-outage", "survives outage", options.survive_outage_ms.map(times::exact)),
+    ]
 }
 
 /// Tells the user if the cluster retains tasks for longer than `--keep` says.

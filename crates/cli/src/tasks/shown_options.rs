@@ -5,11 +5,11 @@ use tenure_api::types::{Jitter, Task, TaskOptions};
 use tenure_state::migration::attached_to;
 
 use crate::shell::times;
+use crate::tasks::options::shown_if_set;
 
 /// Returns the options of a task on one line, without those that are not set.
 pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
-    let TaskOptions { delivery, retries, backoff_ms, timeout_ms, priority, keep_ms, needs, limits, one_per, .. } =
-        options;
+    let TaskOptions { delivery, retries, backoff_ms, timeout_ms, priority, keep_ms, needs, limits, .. } = options;
     let mut words = vec![delivery.to_string()];
     if *retries > 0 {
         let retries = if *retries == u32::MAX { "without limit".to_owned() } else { retries.to_string() };
@@ -25,8 +25,9 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(needs.iter().map(|(label, value)| format!("needs {label}={value}")));
     words.extend(options.resources.iter().map(|(name, amount)| format!("asks for {}", amount_text(name, *amount))));
     words.extend(limits.iter().map(|name| format!("limit {name}")));
-    words.extend(one_per.iter().map(|key| format!("one per {key}")));
-    words.extend(options.survive_outage_ms.map(|outage_ms| format!("survives outage {}", times::exact(outage_ms))));
+    words.extend(
+        shown_if_set(options).into_iter().filter_map(|(_, phrase, value)| Some(format!("{phrase} {}", value?))),
+    );
     words.extend(task.tenant.iter().map(|tenant| format!("tenant {tenant}")));
     words.extend(task.submitter.iter().map(|name| format!("submitted by {name}")));
     words.extend(task.on_failure.iter().map(|hook| format!("on failure {hook}")));
@@ -48,7 +49,7 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
     let listed = |values: Vec<String>| (!values.is_empty()).then(|| values.join(","));
     let mut resources = options.resources.clone();
     let [cpus, memory, gpus] = ["cpus", "memory", "gpus"].map(|name| resources.remove(name));
-    vec![
+    let mut flags = vec![
         ("--keep", Some(times::exact(options.keep_ms))),
         ("--needs", listed(options.needs.iter().map(|(label, value)| format!("{label}={value}")).collect())),
         ("--cpus", cpus.map(|count| count.to_string())),
@@ -64,9 +65,9 @@ pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<Strin
         ("--deadline", options.deadline_in_ms.map(times::exact)),
         ("--priority", Some(options.priority.to_string())),
         ("--limit", listed(options.limits.clone())),
-        ("--one-per", options.one_per.clone()),
-        ("--survive-outage", options.survive_outage_ms.map(times::exact)),
-    ]
+    ];
+    flags.extend(shown_if_set(options).into_iter().map(|(flag, _, value)| (flag, value)));
+    flags
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::tasks::options::{attempt_options, plain_options, with_options, words_with_options};
 use crate::types::{ChangedOptions, Delivery, Missed, NewTask, Overlap};
 
 /// A change to the settings of a schedule. Settings that are not mentioned keep their values.
@@ -21,76 +22,76 @@ pub struct ConfigureSchedule {
     pub clear: Vec<ScheduleSetting>,
 }
 
-/// New values for the settings of a schedule.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ScheduleSettings {
-    /// The cron expression that defines the scheduled times. The time zone is kept. If the schedule had an interval
-    /// before, the time zone is `UTC`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cron: Option<String>,
-    /// The time zone of the cron expression.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
-    /// The interval between runs, as an alternative to `cron`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub every_ms: Option<u64>,
-    /// The policy for a run that is due before the previous run has finished.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub overlap: Option<Overlap>,
-    /// The policy for runs that were missed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub missed: Option<Missed>,
-    /// The task type. The input is kept, unless it is a command.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
-    /// The complete input of the task, as a JSON value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload: Option<Box<RawValue>>,
-    /// The complete input of the task as a string, as an alternative to `payload`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload_text: Option<String>,
-    /// The parts of an `exec` task's input to change: an object with `command`, `folder`, `env`, `send` or `return`.
-    /// Environment variables that are not listed are kept, and a hook that is a command receives them too. A `folder`
-    /// replaces `send` and `return`, and `send` may come with `send_names`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub exec: Option<Box<RawValue>>,
-    /// The delivery guarantee. Changing it resets the number of retries.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delivery: Option<Delivery>,
-    /// The delay before each run starts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_in_ms: Option<u64>,
-    /// The time within which each run must finish.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deadline_in_ms: Option<u64>,
-    /// A mutual exclusion key: tasks with the same value run one at a time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub one_per: Option<String>,
-    /// The time for which an attempt keeps running while the cluster has no master.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub survive_outage_ms: Option<u64>,
-    /// Other options of the task.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub options: Option<ChangedOptions>,
-    /// The complete failure hook. A hook that is a command inherits the task's environment variables, except for the
-    /// variables that it sets itself.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub on_failure: Option<NewTask>,
-    /// Additional concurrency and rate limits for the task.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub limits: Vec<String>,
-    /// The resources that each attempt reserves on its worker. An amount of 0 removes that resource, and resources that
-    /// are not listed are kept.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub resources: BTreeMap<String, u64>,
-    /// Accepts `kind` even if no worker has a handler for it.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub queue: bool,
+with_options! {
+    /// New values for the settings of a schedule.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    #[serde(deny_unknown_fields)]
+    pub struct ScheduleSettings {
+        /// The cron expression that defines the scheduled times. The time zone is kept. If the schedule had an interval
+        /// before, the time zone is `UTC`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub cron: Option<String>,
+        /// The time zone of the cron expression.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub zone: Option<String>,
+        /// The interval between runs, as an alternative to `cron`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub every_ms: Option<u64>,
+        /// The policy for a run that is due before the previous run has finished.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub overlap: Option<Overlap>,
+        /// The policy for runs that were missed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub missed: Option<Missed>,
+        /// The task type. The input is kept, unless it is a command.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub kind: Option<String>,
+        /// The complete input of the task, as a JSON value.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload: Option<Box<RawValue>>,
+        /// The complete input of the task as a string, as an alternative to `payload`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_text: Option<String>,
+        /// The parts of an `exec` task's input to change: an object with `command`, `folder`, `env`, `send` or
+        /// `return`. Environment variables that are not listed are kept, and a hook that is a command receives them
+        /// too. A `folder` replaces `send` and `return`, and `send` may come with `send_names`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub exec: Option<Box<RawValue>>,
+        /// The delivery guarantee. Changing it resets the number of retries.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub delivery: Option<Delivery>,
+        /// The delay before each run starts.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub start_in_ms: Option<u64>,
+        /// The time within which each run must finish.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub deadline_in_ms: Option<u64>,
+        /// A mutual exclusion key: tasks with the same value run one at a time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub one_per: Option<String>,
+        ..plain_options,
+        /// Other options of the task.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub options: Option<ChangedOptions>,
+        /// The complete failure hook. A hook that is a command inherits the task's environment variables, except for
+        /// the variables that it sets itself.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub on_failure: Option<NewTask>,
+        /// Additional concurrency and rate limits for the task.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub limits: Vec<String>,
+        /// The resources that each attempt reserves on its worker. An amount of 0 removes that resource, and resources
+        /// that are not listed are kept.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub resources: BTreeMap<String, u64>,
+        /// Accepts `kind` even if no worker has a handler for it.
+        #[serde(default, skip_serializing_if = "Not::not")]
+        pub queue: bool,
+    }
 }
 
-words! {
+words_with_options! {
     /// The name of a setting of a schedule.
     ScheduleSetting {
         /// The policy for overlapping runs.
@@ -109,16 +110,7 @@ words! {
         Return = "return",
         /// The delivery guarantee: at least once or at most once.
         Delivery = "delivery",
-        /// The number of retries.
-        Retries = "retries",
-        /// The delay before the first retry.
-        Backoff = "backoff_ms",
-        /// The maximum retry delay.
-        BackoffMax = "backoff_max_ms",
-        /// The way in which the retry delay is randomized.
-        Jitter = "jitter",
-        /// The time limit for one attempt.
-        Timeout = "timeout_ms",
+        ..attempt_options,
         /// The delay before each run starts.
         Start = "start_in_ms",
         /// The time within which each run must finish.
@@ -139,8 +131,7 @@ words! {
         Limits = "limits",
         /// The mutual exclusion key.
         OnePer = "one_per",
-        /// The time for which an attempt keeps running while the cluster has no master.
-        SurviveOutage = "survive_outage_ms",
+        ..plain_options,
         /// The tenant.
         Tenant = "tenant",
         /// All headers.

@@ -15,10 +15,6 @@ use crate::tasks::options::headings;
 #[derive(Debug, clap::Args)]
 #[command(mut_args = with_help_for_changes)]
 pub(crate) struct OptionChanges {
-    /// New time limit for each attempt; 0s removes the limit
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(help_heading = headings::RETRIES)]
-    attempt_timeout: Option<Duration>,
     #[command(flatten)]
     retry: RetryFlags,
     /// New priority
@@ -53,16 +49,12 @@ impl OptionChanges {
     pub(crate) fn options(&self) -> Result<Option<ChangedOptions>, Diagnostic> {
         check_needs(&self.needs)?;
         let options = ChangedOptions {
-            retries: self.retry.retries,
-            timeout_ms: self.attempt_timeout.map(millis),
-            backoff_ms: self.retry.backoff_ms(),
-            backoff_max_ms: self.retry.backoff_max_ms(),
-            jitter: self.retry.jitter(),
             priority: self.priority,
             needs: changes_by_name(&self.needs, &self.without_label)?,
             headers: changes_by_name(&self.headers, &self.without_header)?,
             tenant: self.tenant.clone(),
             keep_ms: self.keep.map(millis),
+            ..ChangedOptions::from(self.retry.settings())
         };
         Ok((options != ChangedOptions::default()).then_some(options))
     }

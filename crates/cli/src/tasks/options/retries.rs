@@ -1,9 +1,9 @@
-//! The flags for the number of retries and for their delays.
+//! The flags for the retries, their delays and the time limit of an attempt.
 
 use std::time::Duration;
 
 use tenure_api::parse;
-use tenure_api::types::{Jitter, millis};
+use tenure_api::types::{AttemptSettings, Jitter, millis};
 
 use super::headings;
 
@@ -12,7 +12,7 @@ use super::headings;
 pub(super) struct RetryFlags {
     /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
     #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
-    pub(super) retries: Option<u32>,
+    retries: Option<u32>,
     /// Delay before the first retry; the delay doubles with each further retry
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     #[arg(visible_alias = "retry-delay", help_heading = headings::RETRIES)]
@@ -25,19 +25,21 @@ pub(super) struct RetryFlags {
     /// leaves it unchanged [default: quarter]
     #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE", help_heading = headings::RETRIES)]
     jitter: Option<String>,
+    /// Time limit for each attempt. A command that exceeds it receives SIGTERM, and SIGKILL at most two seconds later
+    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(help_heading = headings::RETRIES)]
+    attempt_timeout: Option<Duration>,
 }
 
 impl RetryFlags {
-    pub(super) fn backoff_ms(&self) -> Option<u64> {
-        self.backoff.map(millis)
-    }
-
-    pub(super) fn backoff_max_ms(&self) -> Option<u64> {
-        self.backoff_max.map(millis)
-    }
-
-    pub(super) fn jitter(&self) -> Option<Jitter> {
-        self.jitter.as_deref().map(Jitter::from)
+    pub(super) fn settings(&self) -> AttemptSettings {
+        AttemptSettings {
+            retries: self.retries,
+            backoff_ms: self.backoff.map(millis),
+            backoff_max_ms: self.backoff_max.map(millis),
+            jitter: self.jitter.as_deref().map(Jitter::from),
+            timeout_ms: self.attempt_timeout.map(millis),
+        }
     }
 }
 
@@ -48,6 +50,7 @@ pub(super) fn with_help_for_changes(flag: clap::Arg) -> clap::Arg {
         "backoff" => "New delay before the first retry",
         "backoff_max" => "New maximum retry delay",
         "jitter" => "New random variation of the retry delay",
+        "attempt_timeout" => "New time limit for each attempt; 0s removes the limit",
         _ => return flag,
     };
     flag.help(help)

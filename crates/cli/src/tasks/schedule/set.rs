@@ -19,7 +19,8 @@ use tenure_api::parse;
 use tenure_api::tasks::schedules;
 use tenure_api::text::listed;
 use tenure_api::types::{
-    ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis,
+    AttemptSettings, ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings,
+    millis,
 };
 use tenure_sdk::handler::exec;
 use tenure_sdk::handler::word::Word;
@@ -49,7 +50,7 @@ pub struct Args {
     #[arg(help_heading = headings::TIMES)]
     every: Option<Duration>,
     /// Remove these settings, which are named after their flags, such as `on-failure` or `retries`
-    #[arg(long, value_parser = PossibleValuesParser::new(CLEARABLE.iter().map(|(flag, _)| *flag)))]
+    #[arg(long, value_parser = PossibleValuesParser::new(clearable().map(|(flag, _)| flag)))]
     #[arg(value_delimiter = ',', value_name = "SETTING[,SETTING]", hide_possible_values = true)]
     clear: Vec<String>,
     #[command(flatten)]
@@ -71,12 +72,9 @@ pub struct Args {
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
     note_short_keep(args.flags.task_options.keep, &frame.output);
-    let cleared = CLEARABLE.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
+    let clear = clearable().filter(|(flag, _)| args.clear.contains(flag)).map(|(_, setting)| setting).collect();
     let files = args.command_options.files.upload(Some(&args.name), cluster, &frame.output).await?;
-    let request = ConfigureSchedule {
-        set: args.settings(&old, files)?,
-        clear: cleared.map(|(_, setting)| setting.clone()).collect(),
-    };
+    let request = ConfigureSchedule { set: args.settings(&old, files)?, clear };
     if json!(request) == json!(ConfigureSchedule::default()) {
         return Err(Diagnostic::new(Code::Usage, "no setting was given")
             .hint("give a flag such as --cron, --retries or --clear"));
@@ -166,17 +164,14 @@ impl ScheduleFlags {
             return Err(Diagnostic::new(Code::Usage, "--at cannot be used with a recurring schedule")
                 .hint("change the scheduled times with --cron"));
         }
+        let (attempts, plain) = (AttemptSettings::from(&task), ScheduleSettings::with_plain_options(&task));
         let changed = ChangedOptions {
-            retries: task.retries,
-            timeout_ms: task.timeout_ms,
-            backoff_ms: task.backoff_ms,
-            backoff_max_ms: task.backoff_max_ms,
-            jitter: task.jitter,
             priority: task.priority,
             needs: additions(task.needs),
             headers: additions(task.headers),
             tenant: task.tenant,
             keep_ms: task.keep_ms,
+            ..ChangedOptions::from(attempts)
         };
         Ok(ScheduleSettings {
             overlap,
@@ -186,12 +181,11 @@ impl ScheduleFlags {
             start_in_ms: task.start_in_ms,
             deadline_in_ms: task.deadline_in_ms,
             one_per: task.one_per,
-            survive_outage_ms: task.survive_outage_ms,
             limits: task.limits,
             queue: task.queue,
             resources: self.task_options.resources.amounts()?,
             options: (changed != ChangedOptions::default()).then_some(changed),
-            ..ScheduleSettings::default()
+            ..plain
         })
     }
 }
@@ -215,37 +209,23 @@ fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>
     texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
 }
 
-/// The values of `--clear`.
-const CLEARABLE: &[(&str, ScheduleSetting)] = &[
-    ("overlap", ScheduleSetting::Overlap),
-    ("missed", ScheduleSetting::Missed),
-    ("payload", ScheduleSetting::Payload),
-    ("folder", ScheduleSetting::Folder),
-    ("env", ScheduleSetting::Env),
-    ("send", ScheduleSetting::Send),
-    ("return", ScheduleSetting::Return),
-    ("at-most-once", ScheduleSetting::Delivery),
-    ("retries", ScheduleSetting::Retries),
-    ("backoff", ScheduleSetting::Backoff),
-    ("backoff-max", ScheduleSetting::BackoffMax),
-    ("jitter", ScheduleSetting::Jitter),
-    ("attempt-timeout", ScheduleSetting::Timeout),
-    ("in", ScheduleSetting::Start),
-    ("deadline", ScheduleSetting::Deadline),
-    ("priority", ScheduleSetting::Priority),
-    ("needs", ScheduleSetting::Needs),
-    ("cpus", ScheduleSetting::Cpus),
-    ("memory", ScheduleSetting::Memory),
-    ("gpus", ScheduleSetting::Gpus),
-    ("resource", ScheduleSetting::OtherResources),
-    ("limit", ScheduleSetting::Limits),
-    ("one-per", ScheduleSetting::OnePer),
-    ("survive-outage", ScheduleSetting::SurviveOutage),
-    ("tenant", ScheduleSetting::Tenant),
-    ("task-header", ScheduleSetting::Headers),
-    ("keep", ScheduleSetting::Keep),
-    ("on-failure", ScheduleSetting::OnFailure),
-];
+/// Returns the values of `--clear`, each with its setting. A value is the name of the setting's flag.
+fn clearable() -> impl Iterator<Item = (String, ScheduleSetting)> {
+    ScheduleSetting::WORDS.iter().map(|&word| {
+        let setting = ScheduleSetting::from(word);
+        let name = match setting {
+            ScheduleSetting::Delivery => "at-most-once",
+            ScheduleSetting::Timeout => "attempt-timeout",
+            ScheduleSetting::Start => "in",
+            ScheduleSetting::Deadline => "deadline",
+            ScheduleSetting::OtherResources => "resource",
+            ScheduleSetting::Limits => "limit",
+            ScheduleSetting::Headers => "task-header",
+            _ => word.trim_end_matches("_ms"),
+        };
+        (name.replace('_', "-"), setting)
+    })
+}
 
 #[cfg(test)]
 mod tests {
@@ -266,7 +246,7 @@ mod tests {
         for flag in flags(<super::super::AddScheduleArgs as clap::Args>::augment_args(clap::Command::new("add"))) {
             let is_option = !["cron", "tz", "every", "kind", "queue", "at", "export-all"].contains(&flag.as_str())
                 && !flag.starts_with("on-failure-");
-            assert!(own.contains(&flag) && CLEARABLE.iter().any(|(name, _)| *name == flag) == is_option, "{flag}");
+            assert!(own.contains(&flag) && clearable().any(|(name, _)| name == flag) == is_option, "{flag}");
         }
     }
 }

@@ -182,6 +182,15 @@ impl TaskDefinition {
         };
         self.options.chosen = stored.into_option();
     }
+
+    /// Withdraws the choices that `remove` sets to `None`, so that a worker's defaults apply to them again.
+    pub fn withdraw(&mut self, remove: impl FnOnce(&mut PolicyChoices)) {
+        let (mut kept, standard) = (PolicyChoices::of_submitter(&self.spec, &self.options), TaskSpec::new("", ""));
+        remove(&mut kept);
+        let spec = &mut self.spec;
+        (spec.retries, spec.timeout, spec.backoff) = (standard.retries, standard.timeout, standard.backoff);
+        self.choose(|chosen| *chosen = kept);
+    }
 }
 
 /// The default retries of the undo task of a step. With their delays, they outlast an outage of about eight hours.

@@ -72,7 +72,7 @@ impl Edit {
     pub(super) fn apply_to(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         self.clear.iter().try_for_each(|setting| reset(setting, schedule))?;
         self.set_timing(schedule)?;
-        self.set_task(&mut schedule.task);
+        self.set_task(&mut schedule.task)?;
         self.set_commands(schedule)?;
         let task = &mut schedule.task;
         // The input may have changed, so list the uploaded files that it names again.
@@ -100,7 +100,7 @@ impl Edit {
         Ok(())
     }
 
-    fn set_task(&self, task: &mut TaskDefinition) {
+    fn set_task(&self, task: &mut TaskDefinition) -> Result<(), Diagnostic> {
         let Self { set, given, options, .. } = self;
         // If a command becomes another task type, its old input is useless, so it is replaced even without a new one.
         let stops_being_command =
@@ -120,8 +120,8 @@ impl Edit {
         task.plan.deadline = set.deadline_in_ms.map(after).or(task.plan.deadline);
         task.plan.limits.names.extend(set.limits.iter().cloned());
         task.plan.limits.one_per = set.one_per.clone().or(task.plan.limits.one_per.take());
-        task.options.survive_outage = set.survive_outage_ms.map_or(task.options.survive_outage, Duration::from_millis);
         options.apply_to(task);
+        set.set_plain_options(&mut task.options)
     }
 
     /// Changes the command and the hook, which share their environment variables.
@@ -172,9 +172,6 @@ impl Edit {
 }
 
 /// Gives a setting the value that it has in a new schedule.
-///
-/// A task also records which retry settings and time limit the user has chosen explicitly, so that a worker's defaults
-/// do not replace them. `choose` clears that record, so that these defaults apply again.
 fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
     let (task, defaults) = (&mut schedule.task, TaskSpec::new("", ""));
     match setting {
@@ -189,16 +186,6 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         ScheduleSetting::Return => edit_command(task, |input| input.returned.clear()),
         ScheduleSetting::Delivery => set_delivery(task, defaults.delivery),
         ScheduleSetting::Retries => reset_retries(task),
-        ScheduleSetting::Backoff => {
-            task.spec.backoff = defaults.backoff;
-            task.choose(|chosen| chosen.backoff = None);
-        }
-        ScheduleSetting::BackoffMax => task.choose(|chosen| chosen.backoff_max = None),
-        ScheduleSetting::Jitter => task.choose(|chosen| chosen.jitter = None),
-        ScheduleSetting::Timeout => {
-            task.spec.timeout = defaults.timeout;
-            task.choose(|chosen| chosen.timeout = None);
-        }
         ScheduleSetting::Start => task.plan.start = None,
         ScheduleSetting::Deadline => task.plan.deadline = None,
         ScheduleSetting::Priority => task.spec.priority = defaults.priority,
@@ -213,12 +200,14 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         }
         ScheduleSetting::Limits => task.plan.limits.names.clear(),
         ScheduleSetting::OnePer => task.plan.limits.one_per = None,
-        ScheduleSetting::SurviveOutage => task.options.survive_outage = Duration::ZERO,
         ScheduleSetting::Tenant => task.options.tenant = None,
         ScheduleSetting::Headers => task.options.headers.clear(),
         ScheduleSetting::Keep => (task.spec.keep, task.options.has_chosen_keep) = (defaults.keep, false),
         ScheduleSetting::OnFailure => schedule.on_failure = None,
-        ScheduleSetting::Other(word) => return Err(unknown("clear", word, ScheduleSetting::WORDS)),
+        other => {
+            let is_known = other.reset_option(task);
+            return if is_known { Ok(()) } else { Err(unknown("clear", other.as_str(), ScheduleSetting::WORDS)) };
+        }
     }
     Ok(())
 }
@@ -231,8 +220,10 @@ fn set_delivery(task: &mut TaskDefinition, delivery: Delivery) {
 }
 
 fn reset_retries(task: &mut TaskDefinition) {
-    task.spec.retries = if task.spec.delivery == Delivery::AtMostOnce { 0 } else { TaskSpec::new("", "").retries };
-    task.choose(|chosen| chosen.retries = None);
+    task.withdraw(|chosen| chosen.retries = None);
+    if task.spec.delivery == Delivery::AtMostOnce {
+        task.spec.retries = 0;
+    }
 }
 
 /// Changes the environment variables of the schedule's task and of its hook, as far as they are commands.
