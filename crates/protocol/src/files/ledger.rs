@@ -236,8 +236,22 @@ impl Ledger {
 
 /// Returns at most `max` files whose retry is due, those with the fewest failures first.
 fn due_among(retries: &BTreeMap<FileId, ScheduledRetry>, time: Nanos, max: usize) -> Vec<FileId> {
-    let due = retries.iter().filter(|(_, retry)| retry.due <= time).map(|(id, retry)| (retry.failures, *id));
-    BTreeSet::from_iter(due.take(max)).into_iter().map(|(_, id)| id).collect()
+    // The evictable outputs of days may be due, so this keeps only the best `max` files and never sorts them all.
+    let mut best: BTreeSet<(u32, FileId)> = BTreeSet::new();
+    for (id, retry) in retries {
+        let is_full = best.len() == max;
+        let most_failures = best.last().map_or(0, |(failures, _)| *failures);
+        if is_full && most_failures == 0 {
+            break;
+        }
+        if retry.due <= time && (!is_full || retry.failures < most_failures) {
+            if is_full {
+                best.pop_last();
+            }
+            best.insert((retry.failures, *id));
+        }
+    }
+    best.into_iter().map(|(_, id)| id).collect()
 }
 
 /// Time before the first retry. A partner that only restarts returns within it, and so causes no third copy.
@@ -303,6 +317,19 @@ mod tests {
         assert!(ledger.has_retries());
         ledger.release(first);
         assert!(!ledger.has_retries());
+    }
+
+    #[test]
+    fn evictable_files_that_keep_failing_do_not_fill_the_batch() {
+        let (mut ledger, ids, now) = ledger_of(["t1-1.stdout", "t2-1.stdout", "t3-1.stdout", "t4-1.stdout"]);
+        for (id, failures) in ids.into_iter().zip([2, 1, 1, 0]) {
+            ledger.set_evictable(id, true);
+            (0..failures).for_each(|_| ledger.end_retry(id, now));
+        }
+        let in_order = [ids[3], ids[1], ids[2], ids[0]];
+        for max in 0..=4 {
+            assert_eq!(ledger.due(now + PAUSE_MAX, max), in_order[..max]);
+        }
     }
 
     #[test]
