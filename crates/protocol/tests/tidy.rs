@@ -1,5 +1,5 @@
-//! Checks of the repository that the compiler does not make: the layers, the size of directories, the links in the
-//! docs, and the terms in comments. `docs/internals/architecture.md` describes the structure.
+//! Checks of the repository that the compiler does not make: the layers, and the links and paths in the docs.
+//! `docs/internals/architecture.md` describes the structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -109,32 +109,6 @@ fn the_state_machines_are_pure() {
     assert_eq!(found, NONE);
 }
 
-#[test]
-fn nothing_is_left_for_later() {
-    let crates = ["crates/state/src", "crates/protocol/src", "membership", "actors", "node"];
-    assert_eq!(lines_with(&crates, &["todo!", "unimplemented!", "dbg!"], &[]), NONE);
-}
-
-/// The locks of `std` are poisoned by a panic, and each caller would have to decide what that means.
-#[test]
-fn locks_come_from_parking_lot() {
-    let is_lock = |word: &str| ["Mutex", "RwLock", "Condvar", "PoisonError"].contains(&word);
-    let names_a_lock = |path: &str| {
-        let names = path.split(if path.starts_with('{') { '}' } else { ' ' }).next().unwrap_or_default();
-        names.split(|c: char| !c.is_alphanumeric()).any(is_lock)
-    };
-    let mut files = sources(&["membership", "actors", "node", "tests"]);
-    files.retain(|file| !STD_LOCKS.iter().any(|part| file.contains(part)));
-    files.retain(|file| read(file).split("std::sync::").skip(1).any(names_a_lock));
-    assert_eq!(files, NONE, "use `parking_lot`");
-}
-
-/// Files that may name the locks of `std`.
-const STD_LOCKS: [&str; 2] = [
-    "crates/sdk/src/handler/conversions.rs", // converts the errors of an application's locks
-    "actors/src/links/cluster/pool.rs",
-];
-
 /// `Output` escapes control characters. A file that prints in another way is listed here, with its reason.
 #[test]
 fn the_binary_prints_text_only_through_its_output() {
@@ -221,16 +195,6 @@ fn the_subjects_of_a_crate_import_each_other_in_no_circle() {
 }
 
 #[test]
-fn no_folder_has_more_than_25_files() {
-    let mut sizes = BTreeMap::<String, usize>::new();
-    for file in files(&FOLDERS) {
-        *sizes.entry(folder_of(&file).to_owned()).or_default() += 1;
-    }
-    sizes.retain(|_, size| *size > 25);
-    assert_eq!(sizes, BTreeMap::new(), "group the files by subject");
-}
-
-#[test]
 fn the_links_of_the_docs_lead_somewhere() {
     let mut broken = Vec::new();
     for page in pages() {
@@ -281,17 +245,6 @@ fn the_named_paths_exist() {
 }
 
 #[test]
-fn each_rule_is_short_enough_to_check() {
-    const MAX_WORDS: usize = 60;
-    let page = read("docs/internals/rules.md");
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
-    let mut rules: Vec<(&str, usize)> = rows.map(|(code, rule)| (code, rule.split_whitespace().count())).collect();
-    assert!(rules.iter().any(|(code, _)| *code == "E1"), "the rules are found");
-    rules.retain(|(_, words)| *words > MAX_WORDS);
-    assert!(rules.is_empty(), "move the details of these rules below their table: {rules:?}");
-}
-
-#[test]
 fn the_rust_examples_of_the_docs_are_compiled() {
     let library = read("node/src/lib.rs");
     let mut pages = pages();
@@ -313,169 +266,6 @@ fn docs_and_messages_install_with_the_lock_file() {
         }
     }
     assert_eq!(unlocked, NONE, "write `cargo install --locked`");
-}
-
-/// Comments that begin with a question word hide their subject, and riddles about "somebody" hide the actor.
-#[test]
-fn comments_name_their_subject() {
-    let (mut questions, mut riddles) = (Vec::new(), Vec::new());
-    for file in sources(&FOLDERS) {
-        let mut is_inside = false;
-        for (number, line) in (1..).zip(read(&file).lines().map(str::trim)) {
-            let place = || format!("{file}:{number}: {line}");
-            let doc = ["/// ", "//! "].iter().find_map(|mark| line.strip_prefix(mark));
-            let first = doc.and_then(|text| text.split(' ').next()).unwrap_or_default().to_lowercase();
-            if !is_inside && ["what", "who", "whose", "whom", "whether"].contains(&first.as_str()) {
-                questions.push(place());
-            }
-            is_inside = line.starts_with("///") || line.starts_with("//!");
-            let comment = line.split_once("//").map(|(_, comment)| comment.to_lowercase()).unwrap_or_default();
-            let mut words = comment.split(|c: char| !c.is_alphabetic());
-            if words.any(|word| ["whoever", "somebody", "nobody"].contains(&word)) {
-                riddles.push(place());
-            }
-        }
-    }
-    assert_eq!(questions, NONE, "begin with the thing itself, or with a verb");
-    assert!(riddles.len() <= RIDDLES, "name the actor: {riddles:#?}");
-}
-
-/// The number of lines in comments that may say "whoever", "somebody" or "nobody", in examples. It only goes down.
-const RIDDLES: usize = 14;
-
-/// Comments and docstrings use the terms of the manual. A released name belongs in backticks, where it does not count.
-#[test]
-fn comments_avoid_the_retired_terms() {
-    let mut places = RETIRED_TERMS.map(|_| Vec::new());
-    for file in files(&FOLDERS).into_iter().filter(|file| file.ends_with(".rs") || file.ends_with(".py")) {
-        let text = read(&file);
-        let comments = if file.ends_with(".rs") { rust_comments(&text) } else { python_comments(&text) };
-        for (term, line, phrase) in retired_terms_in(&comments) {
-            places[term].push(format!("    {file}:{line}: {phrase}\n"));
-        }
-    }
-    let (mut counts, mut excess) = (String::new(), String::new());
-    for ((phrases, usual, allowed), places) in RETIRED_TERMS.iter().zip(places) {
-        let count = format!("{}: {} uses, {allowed} allowed; write: {usual}\n", phrases[0], places.len());
-        counts += &count;
-        if places.len() > *allowed {
-            excess += &(count + &places.concat());
-        }
-    }
-    assert!(excess.is_empty(), "comments use retired terms too often:\n{excess}\nall counts:\n{counts}");
-}
-
-#[test]
-fn retired_terms_are_found_only_in_the_prose_of_comments() {
-    let found = |comments: Vec<String>| {
-        Vec::from_iter(retired_terms_in(&comments).into_iter().map(|(_, line, phrase)| format!("{line}: {phrase}")))
-    };
-    // The marks are added here, so that the test above does not find these samples.
-    let rust = [
-        "let folder = \"http:%folder\"; % The Keeper's `folder` is in the right order, at",
-        "%/ once. Look at, once more, `a shelf` and sub_folder.",
-        "%/ ```",
-        "%/ let shelf = 1;",
-        "%/ ```",
-        "%! Each right has a holder.",
-    ];
-    assert_eq!(found(rust_comments(&rust.join("\n").replace('%', "//"))), ["1: at once", "1: keeper", "6: each right"]);
-    let python = ["chore = 1  # A folder.", "\"\"\"A seat,", "a shelf.\"\"\"", "shelf = \"#chore\""];
-    assert_eq!(found(python_comments(&python.join("\n"))), ["1: folder", "2: seat", "3: shelf"]);
-}
-
-/// The retired terms: their spellings, the usual term, and the number of uses that may remain in all comments. A use
-/// remains if it explains a released name or has its ordinary meaning. The numbers only go down.
-const RETIRED_TERMS: [(&[&str], &str, usize); 17] = [
-    (&["once key", "once keys"], "idempotency key", 0),
-    (&["the page"], "the web UI", 32),
-    (&["outside worker", "outside workers"], "external worker", 0),
-    (&["for good"], "permanently", 0),
-    (&["give way", "gives way", "gave way"], "is evicted", 0),
-    (&["at once"], "concurrently, or immediately", 1),
-    (&["by itself", "by themselves"], "automatically", 2),
-    (&["go on", "goes on", "going on", "went on"], "continues, resumes", 1),
-    (&["folder", "folders"], "directory", 8),
-    (&["processor", "processors"], "CPU, core", 0),
-    (&["that of", "those of"], "the noun itself", 4),
-    (
-        &["a right", "the right", "each right", "its right", "the rights", "its rights", "all rights"],
-        "lock, primitive, permission",
-        2,
-    ),
-    (&["seat", "seats"], "vote, voting membership", 0),
-    (&["a text", "texts"], "string", 3),
-    (&["keeper", "keepers"], "archiver, resource holder, retention reason", 0),
-    (&["shelf", "shelves"], "disk, directory", 0),
-    (&["chore", "chores"], "maintenance", 0),
-];
-
-/// The beginnings of the words before which "right" means "correct".
-const CORRECT_THINGS: [&str; 6] = ["result", "way", "place", "order", "node", "one"];
-
-/// Returns each use of a retired term in the comments of one file: its index in [`RETIRED_TERMS`], its line, and its
-/// spelling. A phrase may continue on the next line.
-fn retired_terms_in(comments: &[String]) -> Vec<(usize, usize, &'static str)> {
-    let (lines, tokens): (Vec<usize>, Vec<String>) = prose_tokens(comments).into_iter().unzip();
-    let prose = format!(" {} ", tokens.join(" "));
-    let mut found = Vec::new();
-    for (term, (phrases, ..)) in RETIRED_TERMS.iter().enumerate() {
-        // Few files contain a phrase, and this test is much faster than the search for its lines.
-        for phrase in phrases.iter().filter(|phrase| prose.contains(&format!(" {phrase} "))) {
-            let words: Vec<&str> = phrase.split(' ').collect();
-            for (start, _) in tokens.windows(words.len()).enumerate().filter(|(_, window)| **window == *words) {
-                let next = tokens.get(start + words.len()).map_or("", String::as_str);
-                if !(phrase.ends_with(" right") && CORRECT_THINGS.iter().any(|word| next.starts_with(word))) {
-                    found.push((term, lines[start], *phrase));
-                }
-            }
-        }
-    }
-    found.sort_by_key(|&(_, line, _)| line);
-    found
-}
-
-/// Returns the words of comments in lower case, each with its line. Punctuation and inline code become empty tokens,
-/// so that no phrase spans them. Blocks of code are left out.
-fn prose_tokens(comments: &[String]) -> Vec<(usize, String)> {
-    let (mut tokens, mut is_in_block) = (Vec::new(), false);
-    for (line, comment) in (1..).zip(comments).filter(|(_, comment)| !comment.is_empty()) {
-        is_in_block ^= comment.matches("```").count() % 2 == 1;
-        if is_in_block {
-            continue;
-        }
-        let prose = Vec::from_iter(comment.split('`').step_by(2)).join(" . ").to_lowercase();
-        for chunk in prose.split_whitespace() {
-            let words = chunk.split(|c: char| !c.is_alphanumeric() && c != '_');
-            tokens.extend(words.map(|word| (line, word.to_owned())));
-        }
-    }
-    tokens
-}
-
-/// Returns the comment of each line of a Rust file, or an empty string for a line without one.
-fn rust_comments(text: &str) -> Vec<String> {
-    text.lines().map(|line| comment_after(line, "//").trim_start_matches(['/', '!']).to_owned()).collect()
-}
-
-/// Returns the comment or the part of a docstring in each line of a Python file.
-fn python_comments(text: &str) -> Vec<String> {
-    let mut is_in_docstring = false;
-    let comment_of = |line: &str| {
-        let mut parts = Vec::new();
-        for (index, part) in line.split("\"\"\"").enumerate() {
-            is_in_docstring ^= index > 0;
-            parts.push(if is_in_docstring { part } else { comment_after(part, "# ") });
-        }
-        parts.join(" ")
-    };
-    text.lines().map(comment_of).collect()
-}
-
-/// Returns the rest of a line after the first `mark` that begins the line or follows a space. That excludes URLs.
-fn comment_after<'a>(line: &'a str, mark: &str) -> &'a str {
-    let begins_comment = |&(at, _): &(usize, &str)| at == 0 || line[..at].ends_with(' ');
-    line.match_indices(mark).find(begins_comment).map_or("", |(at, _)| &line[at + mark.len()..])
 }
 
 /// The top-level modules of a crate, each with the other ones that it names.

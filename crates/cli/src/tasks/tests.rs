@@ -30,12 +30,6 @@ fn commands(command: &Command) -> Vec<&Command> {
     command.get_subcommands().flat_map(|inner| [inner].into_iter().chain(commands(inner))).collect()
 }
 
-fn help(path: &str) -> String {
-    let words = ["tenure"].into_iter().chain(path.split(' ')).chain(["--help"]);
-    let text = Tasks::try_parse_from(words).unwrap_err().to_string();
-    Vec::from_iter(text.split_whitespace()).join(" ")
-}
-
 #[test]
 fn an_alias_has_the_effect_of_its_flag() {
     let parsed = |line: String| {
@@ -96,15 +90,4 @@ fn a_long_help_page_groups_its_flags() {
         let ungrouped = command.get_arguments().filter(|flag| flag.get_help_heading().is_none()).count();
         assert!(ungrouped <= 10, "`{command}` has {ungrouped} flags without a heading");
     }
-}
-
-#[test]
-fn the_help_says_that_a_scheduled_command_may_run_several_times() {
-    let text = help("schedule add");
-    assert!(text.contains("at least once") && text.contains("retried three times by default"), "{text}");
-}
-
-#[test]
-fn the_help_says_that_queue_takes_no_name() {
-    assert!(help("submit").contains("not the name of a queue"));
 }

@@ -124,6 +124,8 @@ const CAUSES_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::disallowed_types, reason = "applications use the locks of `std`")]
+
     use std::sync::Mutex;
     use std::time::Duration;
 
