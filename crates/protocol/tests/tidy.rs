@@ -7,40 +7,23 @@ use std::path::Path;
 
 use tenure_protocol::version::Version;
 
-/// Our crates from the bottom up: the directory, and the crates of ours that it may use.
-const LAYERS: [(&str, &[&str]); 15] = [
-    ("crates/state", &[]),
-    ("crates/protocol", &["state"]),
-    ("crates/security", &[]),
-    ("crates/macros", &[]),
-    ("crates/platform", &[]),
-    ("crates/render", &[]),
-    ("crates/zookeeper", &["protocol"]),
-    ("membership", &["protocol", "security", "platform"]),
-    ("actors", &["protocol", "security", "platform"]),
-    ("crates/api", &["protocol", "security", "platform"]),
-    ("crates/sdk", &["protocol", "security", "platform", "actors", "api"]),
-    ("crates/harness", &["protocol", "platform", "api", "sdk"]),
-    ("crates/cli", &["protocol", "security", "platform", "zookeeper", "actors", "api", "sdk"]),
-    ("crates/lab", &["protocol", "security", "platform", "zookeeper", "render", "api", "sdk", "harness", "cli"]),
-    (
-        "node",
-        &[
-            "protocol",
-            "security",
-            "macros",
-            "platform",
-            "render",
-            "zookeeper",
-            "membership",
-            "actors",
-            "api",
-            "sdk",
-            "harness",
-            "cli",
-            "lab",
-        ],
-    ),
+/// Our crates from the bottom up: the directory, and the crates `tenure-NAME` that it may use.
+const LAYERS: [(&str, &str); 15] = [
+    ("crates/state", ""),
+    ("crates/protocol", "state"),
+    ("crates/security", ""),
+    ("crates/macros", ""),
+    ("crates/platform", ""),
+    ("crates/render", ""),
+    ("crates/zookeeper", "state protocol"),
+    ("membership", "state protocol security platform"),
+    ("actors", "state protocol security platform"),
+    ("crates/api", "state protocol security platform"),
+    ("crates/sdk", "state protocol security platform actors api"),
+    ("crates/harness", "state protocol platform api sdk"),
+    ("crates/cli", "state protocol security platform zookeeper actors api sdk"),
+    ("crates/lab", "state protocol security platform zookeeper render api sdk harness cli"),
+    ("node", "state protocol security macros platform render zookeeper membership actors api sdk harness cli lab"),
 ];
 
 /// The directories of the command line.
@@ -54,12 +37,51 @@ const NONE: [&str; 0] = [];
 
 #[test]
 fn a_crate_uses_only_the_layers_below_it() {
-    let ours = LAYERS.map(|(folder, _)| name_of(folder));
     for (folder, below) in LAYERS {
+        let allowed = Vec::from_iter(below.split(' ').map(|name| format!("tenure-{name}")));
         let mut used = dependencies(folder);
-        used.retain(|name| ours.contains(&name.as_str()) && !below.contains(&name.as_str()));
+        used.retain(|name| name.starts_with("tenure") && !allowed.contains(name));
         assert_eq!(used, NONE, "{folder} must not use these crates");
     }
+}
+
+/// An example could also use a dev-dependency, so this test reads the whole manifest.
+#[test]
+fn the_examples_use_only_the_public_crate() {
+    let manifest = read("examples/Cargo.toml");
+    let ours = manifest.lines().filter_map(key_of).filter(|name| name.starts_with("tenure"));
+    assert_eq!(Vec::from_iter(ours), ["tenure"]);
+}
+
+#[test]
+fn each_crate_has_a_layer_and_lies_inside_no_other() {
+    let manifests = manifests();
+    let crates = BTreeSet::from_iter(manifests.iter().map(|manifest| folder_of(manifest)));
+    let listed = BTreeSet::from_iter(LAYERS.map(|(folder, _)| folder).into_iter().chain(["examples"]));
+    assert_eq!(crates, listed, "add the crate to `LAYERS`");
+    for folder in crates {
+        let is_placed = ["actors", "examples", "membership", "node"].contains(&folder) || folder_of(folder) == "crates";
+        assert!(is_placed, "move {folder} to crates/{}", name_of(folder));
+    }
+}
+
+/// A search for the name of a crate finds its users. Only a second version needs another name, such as `rand-0-9`.
+#[test]
+fn a_dependency_has_the_name_of_its_package() {
+    let mut renamed = Vec::new();
+    for file in manifests().into_iter().chain(["Cargo.toml".to_owned()]) {
+        let text = read(&file);
+        let keys = Vec::from_iter(text.lines().filter_map(key_of));
+        for line in text.lines() {
+            let (Some(key), Some((_, rest))) = (key_of(line), line.split_once("package = \"")) else { continue };
+            let package = rest.split('"').next().unwrap_or_default();
+            let version = key.strip_prefix(package).and_then(|rest| rest.strip_prefix('-'));
+            if !(keys.contains(&package) && version.is_some_and(|it| it.starts_with(|c: char| c.is_ascii_digit()))) {
+                renamed.push(format!("{file}: {line}"));
+            }
+        }
+    }
+    assert_eq!(renamed, NONE);
 }
 
 #[test]
@@ -98,8 +120,11 @@ fn a_large_library_is_known_only_where_it_belongs() {
 #[test]
 fn the_state_machines_are_pure() {
     assert_eq!(dependencies("crates/state"), ["bincode", "bytes", "crc32c", "imbl", "serde", "thiserror"]);
-    assert_eq!(dependencies("crates/protocol"), ["bytes", "crc32c", "litemap", "serde", "state", "thiserror"]);
-    assert_eq!(dependencies("crates/zookeeper"), ["base64", "bytes", "md-5", "protocol", "sha1", "sha2"]);
+    assert_eq!(dependencies("crates/protocol"), ["bytes", "crc32c", "litemap", "serde", "tenure-state", "thiserror"]);
+    assert_eq!(
+        dependencies("crates/zookeeper"),
+        ["base64", "bytes", "md-5", "sha1", "sha2", "tenure-protocol", "tenure-state"]
+    );
     let impure =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
     // These files are used only by tests, which may read files.
@@ -315,10 +340,19 @@ fn dependencies(folder: &str) -> Vec<String> {
     let manifest = read(&format!("{folder}/Cargo.toml"));
     let sections = manifest.split("\n[").filter_map(|section| section.split_once("]\n"));
     let sections = sections.filter(|(title, _)| title.rsplit('.').next() == Some("dependencies"));
-    let names = sections.flat_map(|(_, body)| body.lines()).filter_map(|line| line.split(['.', ' ', '#']).next());
-    let mut names: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    let mut names = Vec::from_iter(sections.flat_map(|(_, body)| body.lines()).filter_map(key_of).map(str::to_owned));
     names.sort();
     names
+}
+
+/// Returns the key with which a line of a manifest begins.
+fn key_of(line: &str) -> Option<&str> {
+    line.split(['.', ' ', '#']).next().filter(|key| !key.is_empty())
+}
+
+/// Returns the manifests of all crates, without the workspace's own.
+fn manifests() -> Vec<String> {
+    files(&FOLDERS).into_iter().filter(|file| name_of(file) == "Cargo.toml").collect()
 }
 
 /// Returns the lines of Rust below `folders` that contain one of `words` outside comments. It skips a file whose path
@@ -367,7 +401,8 @@ fn sources(folders: &[&str]) -> Vec<String> {
 
 /// Returns the files below these directories, without hidden ones and without those that tools generate.
 fn files(folders: &[&str]) -> Vec<String> {
-    let is_generated = |name: &str| name.starts_with('.') || ["target", "build", "__pycache__"].contains(&name);
+    let is_generated =
+        |name: &str| name.starts_with('.') || ["target", "build", "node_modules", "__pycache__"].contains(&name);
     let entries = folders.iter().flat_map(|folder| entries(folder)).filter(|path| !is_generated(name_of(path)));
     entries.flat_map(|path| if Path::new(ROOT).join(&path).is_dir() { files(&[&path]) } else { vec![path] }).collect()
 }
