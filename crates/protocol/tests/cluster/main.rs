@@ -204,9 +204,6 @@ fn a_seed_replays_exactly() {
 fn seeds_that_failed_once_pass() {
     let text = include_str!("seeds.txt");
     let lines = text.lines().filter(|line| !line.starts_with('#'));
-    for seed in lines.filter_map(|line| line.split_whitespace().next()) {
-        let seed: u64 = seed.parse().expect("a line of seeds.txt begins with a seed");
-        let outcome = run::run(seed, Options::draw(seed), false);
-        assert!(outcome.is_ok(), "seed {seed} {}\n    {}", outcome.unwrap_err(), swarm::replay(seed));
-    }
+    let words = lines.filter_map(|line| line.split_whitespace().next());
+    swarm::run_all(words.map(|seed| seed.parse().expect("a line of seeds.txt begins with a seed")), Options::draw);
 }

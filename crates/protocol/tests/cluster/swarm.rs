@@ -1,60 +1,29 @@
 //! Runs many seeds in parallel.
 
-use std::ops::Range;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use tenure_state::coverage::run_seeds;
 
 use crate::options::Options;
 use crate::run::{Report, run};
 
 /// Runs all seeds and prints the totals. Panics if a seed has failed.
-pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
-    let next = AtomicU64::new(seeds.start);
-    let all = Mutex::new((Report::default(), Vec::new()));
-    let spent = AtomicU64::new(0);
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16));
-    std::thread::scope(|scope| {
-        for _ in 0..cores {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        spent.fetch_add(cpu_nanos(), Ordering::Relaxed);
-                        return;
-                    }
-                    let outcome = run(seed, draw(seed), false);
-                    let mut all = all.lock().expect("no holder of the lock panics");
-                    match outcome {
-                        Ok(report) => all.0.add(&report),
-                        Err(why) => {
-                            let more = match draw(seed) {
-                                Options { files: Some(_), .. } => "TENURE_FILES=1 ",
-                                Options { has_jobs: true, .. } => "TENURE_JOBS=1 ",
-                                Options { workflows: Some(_), .. } => "TENURE_WORKFLOWS=1 ",
-                                Options { has_archive: true, .. } => "TENURE_ARCHIVE=1 ",
-                                Options { has_policies: true, .. } => "TENURE_POLICIES=1 ",
-                                Options { has_resources: true, .. } => "TENURE_RESOURCES=1 ",
-                                Options { has_prefetch: true, .. } => "TENURE_PREFETCH=1 ",
-                                Options { has_crowds: true, .. } => "TENURE_CROWDS=1 ",
-                                Options { heavy: Some(_), .. } => "TENURE_HEAVY=1 ",
-                                Options { zookeeper: Some(_), .. } => "TENURE_ZOOKEEPER=1 ",
-                                Options { actors: Some(_), .. } => "TENURE_ACTORS=1 ",
-                                Options { offers: 1.., .. } => "TENURE_OFFERS=1 ",
-                                _ => "",
-                            };
-                            println!("seed {seed} {why}\n    {more}{}", replay(seed));
-                            all.1.push(seed);
-                        }
-                    }
-                }
-            });
-        }
+pub fn run_all(seeds: impl IntoIterator<Item = u64>, draw: impl Fn(u64) -> Options + Sync) {
+    let outcomes = run_seeds(seeds, |seed| {
+        let before = cpu_nanos();
+        let report = run(seed, draw(seed), false)
+            .inspect_err(|why| println!("seed {seed} {why}\n    {}{}", variable(&draw(seed)), replay(seed)));
+        (seed, report, cpu_nanos().saturating_sub(before))
     });
-    let (sum, failed) = all.into_inner().expect("no holder of the lock panics");
-    let seconds = spent.into_inner() as f64 / 1e9;
+    let (mut sum, mut failed, mut seconds) = (Report::default(), Vec::new(), 0.0_f64);
+    for (seed, report, nanos) in &outcomes {
+        match report {
+            Ok(report) => sum.add(report),
+            Err(_) => failed.push(seed),
+        }
+        seconds += *nanos as f64 / 1e9;
+    }
     println!(
         "{} seeds, {:.0} simulated seconds, {} steps, {:.0} steps per CPU-second, {seconds:.1} CPU-seconds, {} violations",
-        seeds.end - seeds.start,
+        outcomes.len(),
         sum.nanos as f64 / 1e9,
         sum.steps,
         sum.steps as f64 / seconds.max(1e-9),
@@ -62,6 +31,25 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
     );
     println!("{sum:?}");
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+}
+
+/// Returns the environment variable with which a replay draws such options.
+fn variable(options: &Options) -> &'static str {
+    match options {
+        Options { files: Some(_), .. } => "TENURE_FILES=1 ",
+        Options { has_jobs: true, .. } => "TENURE_JOBS=1 ",
+        Options { workflows: Some(_), .. } => "TENURE_WORKFLOWS=1 ",
+        Options { has_archive: true, .. } => "TENURE_ARCHIVE=1 ",
+        Options { has_policies: true, .. } => "TENURE_POLICIES=1 ",
+        Options { has_resources: true, .. } => "TENURE_RESOURCES=1 ",
+        Options { has_prefetch: true, .. } => "TENURE_PREFETCH=1 ",
+        Options { has_crowds: true, .. } => "TENURE_CROWDS=1 ",
+        Options { heavy: Some(_), .. } => "TENURE_HEAVY=1 ",
+        Options { zookeeper: Some(_), .. } => "TENURE_ZOOKEEPER=1 ",
+        Options { actors: Some(_), .. } => "TENURE_ACTORS=1 ",
+        Options { offers: 1.., .. } => "TENURE_OFFERS=1 ",
+        _ => "",
+    }
 }
 
 /// Returns the command that prints the events of a seed.

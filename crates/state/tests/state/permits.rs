@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Chance;
 use super::*;
-use tenure_state::coverage::sized;
+use tenure_state::coverage::{run_seeds, sized};
 use tenure_state::types::Fence;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -307,11 +307,11 @@ fn limits_that_make_no_sense_are_refused() {
 
 #[test]
 fn no_limit_is_exceeded_and_no_task_is_forgotten() {
-    for seed in 0..sized(3, 15) {
+    run_seeds(0..sized(3, 15), |seed| {
         let mut run = Run::new(seed);
         (0..150).for_each(|_| run.step());
         run.finish_all();
-    }
+    });
 }
 
 /// A state with random tasks under limits, modules and safeguards, and a simple model of what runs.

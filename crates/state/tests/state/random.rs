@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::naive::rights::NaiveClaim;
 use super::naive::{Fate, Naive};
 use super::*;
-use tenure_state::coverage::sized;
+use tenure_state::coverage::{run_seeds, sized};
 use tenure_state::dice::Dice;
 use tenure_state::types::{Attempt, ClaimId, Fence};
 use tenure_state::version::Build;
@@ -18,15 +18,15 @@ const COMMANDS: usize = 250;
 
 #[test]
 fn the_state_answers_like_its_naive_twin() {
-    let mut met = BTreeSet::new();
-    for seed in SEEDS {
-        let mut run = Run::new(seed);
+    let met = run_seeds(SEEDS, |seed| {
+        let (mut run, mut met) = (Run::new(seed), BTreeSet::new());
         for step in 0..COMMANDS {
             run.step(&format!("seed {seed}, step {step}"));
             met.extend(run.met.drain(..));
         }
-    }
-    let unmet: Vec<_> = RULES.into_iter().filter(|rule| !met.contains(rule)).collect();
+        met
+    });
+    let unmet: Vec<_> = RULES.into_iter().filter(|rule| !met.iter().any(|met| met.contains(rule))).collect();
     assert!(unmet.is_empty(), "no random command met these rules: {unmet:?}");
 }
 
