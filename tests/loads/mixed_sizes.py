@@ -14,6 +14,7 @@ from job_faults import until_done
 from map_job import Workers
 from options import positive
 
+RUNS = ["timed", "failover"]
 GIB = 1 << 30
 OFFERS = [
     Counter(cpus=4, memory=12 * GIB),
@@ -66,16 +67,18 @@ class UnequalNodes(Workers):
 
 
 def add_options(parser: ArgumentParser) -> None:
+    parser.add_argument("--only", nargs="+", choices=RUNS, default=RUNS, help="runs; the second one kills the master")
     parser.add_argument("--tasks", type=positive, default=2000, help="number of commands")
     parser.add_argument("--seed", type=int, default=1, help="seed of their sizes and durations")
-    parser.add_argument("--max-ratio", type=float, default=1.2, help="limit of time / lower bound, without faults")
+    parser.add_argument("--max-ratio", type=float, default=1.2, help="limit of time / lower bound in the timed run")
 
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
     dice = random.Random(options.seed)
     tasks = [draw_task(dice) for _ in range(options.tasks)]
     bound = lower_bound(tasks)
-    for kills_master in (False, True):
+    for run in options.only:
+        kills_master = run == "failover"
         seconds, attempts = run_job(options.binary, tasks, kills_master)
         times = {"seconds": round(seconds, 1), "lower_bound": round(bound, 1), "ratio": round(seconds / bound, 3)}
         yield {"killed": "master" if kills_master else None, "tasks": len(tasks), "attempts": attempts, **times}

@@ -24,8 +24,8 @@ SIGNALLED = 20
 
 def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--sleepers", type=positive, default=100_000, help="number of tasks")
-    parser.add_argument("--rounds", type=positive, default=15, help="number of failovers without them, and with them")
-    parser.add_argument("--max-ratio", type=float, default=1.5, help="greatest ratio of the medians of these")
+    parser.add_argument("--rounds", type=int, default=15, help="pairs of timed failovers; 0 runs one untimed failover")
+    parser.add_argument("--max-ratio", type=float, default=1.5, help="limit of their median with / without sleepers")
     parser.add_argument("--margin", type=float, default=2, help="length of the sleep, in multiples of the time needed")
     parser.add_argument("--profile", choices=["lan", "wan"], default="lan", help="the timers of the nodes")
 
@@ -36,14 +36,18 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         began = time.monotonic()
         failover(empty)
         # The backup and the restore take about as long as two failovers with their restarts.
-        faults_s = (time.monotonic() - began) * (2 * options.rounds + 2)
+        faults_s = (time.monotonic() - began) * (2 * max(options.rounds, 1) + 2)
 
         began = time.monotonic()
         signalled, date = put_to_sleep(cluster, count, faults_s, options.margin)
         check_asleep(cluster, count, date)
         yield {"step": "sleep", "sleepers": count, "seconds": since(began), "resident_mib": cluster.resident_mib()}
 
-        ratio = yield from compare_failovers(empty, cluster, options.rounds)
+        ratio = None
+        if options.rounds > 0:
+            ratio = yield from compare_failovers(empty, cluster, options.rounds)
+        else:
+            failover(cluster)
 
         began = time.monotonic()
         backup = save_and_restore(cluster)
@@ -51,7 +55,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         check_asleep(cluster, count, date)
 
         yield {"step": "wake", "sleepers": count, "signalled": len(signalled), **wake(cluster, count, signalled, date)}
-        if ratio > options.max_ratio:
+        if ratio is not None and ratio > options.max_ratio:
             raise CheckError(f"the sleepers slow the failover by a factor of {ratio:.2f}")
 
 
