@@ -10,6 +10,8 @@
 //! * Tests run at the same time, as many as [`support::Turn`] allows. They share no port and no directory.
 //! * Clusters have the long timeouts of the profile `wan`, so a busy machine causes no election and loses no worker.
 //!   A test that asks for [`support::lan`] tolerates both.
+//! * `cargo test` runs only the tests of each subject's main job, which take a few seconds each. Every other test that
+//!   starts a node has `#[ignore = "slow"]`, and `tests/slow` runs it.
 //! * A long test has a quick size and a full one, with the same checks ([`support::sized`]).
 
 mod access;

@@ -3,7 +3,7 @@
 //! The figures depend on the machine, so these tests run with the other loads, and not in a plain `cargo test`:
 //!
 //! ```sh
-//! cargo test --test processes loads:: -- --ignored
+//! cargo test --test processes loads::memory:: -- --ignored
 //! ```
 //!
 //! Data that a node must keep (keys, results) has limits of its own. The loads here write little of it, so that growth
