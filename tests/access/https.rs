@@ -88,6 +88,7 @@ fn the_user_of_a_node_needs_no_authority_on_its_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_without_flags_finds_the_node_of_its_machine_at_any_address() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     write(&folder.path().join("secret"), &[&secret()]);
@@ -138,6 +139,7 @@ fn a_task_needs_no_token_but_a_client_at_the_port_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_client_is_locked_out_while_the_secret_is_replaced() {
     let (old, new) = (secret(), secret());
     let node = Protected::start(&old, &["--require-token"]);

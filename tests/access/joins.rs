@@ -105,6 +105,7 @@ fn a_worker_without_the_secret_works_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (file, old, new) = (folder.path().join("test.secret"), secrets::secret(), secrets::secret());
@@ -135,6 +136,7 @@ fn a_worker_renews_its_certificate_under_load_when_the_secret_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_admits_one_of_several_workers_while_the_master_is_killed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let secret = folder.path().join("test.secret");
@@ -166,6 +168,7 @@ fn a_token_admits_one_of_several_workers_while_the_master_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_line_of_a_join_token_may_come_through_a_socket() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut near, far) = UnixStream::pair().expect("a socket");

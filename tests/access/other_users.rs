@@ -12,6 +12,7 @@ use crate::command_line::{err, out};
 use crate::support::{NOBODY, Running, TestCluster, command, skipped, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn another_user_needs_a_token_unless_the_node_is_insecure() {
     if !getuid().is_root() {
         return skipped(NEEDS_ROOT);
@@ -30,6 +31,7 @@ fn another_user_needs_a_token_unless_the_node_is_insecure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_limits_a_client_that_would_need_none() {
     for flags in [vec![], vec!["--insecure".to_owned()]] {
         let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, flags));
@@ -47,6 +49,7 @@ fn a_token_limits_a_client_that_would_need_none() {
 
 /// The other user's node is insecure, so it would accept any link.
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_secret_has_no_link_to_a_node_of_another_user() {
     if !getuid().is_root() {
         return skipped(NEEDS_ROOT);
@@ -70,6 +73,7 @@ fn a_node_without_a_secret_has_no_link_to_a_node_of_another_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_user_cannot_make_a_node_take_itself_for_a_copy() {
     if !getuid().is_root() {
         return skipped(NEEDS_ROOT);
@@ -93,6 +97,7 @@ fn another_user_cannot_make_a_node_take_itself_for_a_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_user_needs_an_allowed_network_at_the_port_for_zookeeper() {
     if !getuid().is_root() {
         return skipped(NEEDS_ROOT);

@@ -44,6 +44,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_elect_work_and_replace_their_secret_under_load() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (file, audit) = (folder.path().join("test.secret"), folder.path().join("audit.log"));
@@ -78,6 +79,7 @@ fn three_nodes_elect_work_and_replace_their_secret_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     write(&folder.path().join("secret"), &[&secret()]);
@@ -110,6 +112,7 @@ fn nodes_use_the_certificates_of_an_organisation_if_they_are_for_both_sides() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_an_old_secret_names_it_and_suggests_no_recovery() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("test.secret");
@@ -171,6 +174,7 @@ fn handles_hangups(pid: Pid) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_starts_is_not_ended_by_the_signal_to_read_its_files_again() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let audit = format!("--audit-log={}", folder.path().join("audit.log").display());

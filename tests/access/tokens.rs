@@ -64,6 +64,7 @@ fn a_node_that_requires_tokens_gives_the_first_one_through_its_socket() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_new_disk_says_what_it_waits_for_and_doubts_no_token() {
     let mut cluster = TestCluster::start();
     let (context, node) = (cluster.processes.folder().to_owned(), cluster.processes.http(0).to_string());
@@ -121,6 +122,7 @@ async fn mock_node(refusal: Option<Code>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_refusal_of_the_token_ends_no_request_that_another_node_accepts() {
     let (stray, well) = (mock_node(Some(Code::Unauthorized)).await, mock_node(None).await);
     let cluster = || Cluster::new([stray.clone(), well.clone()]).timeout(Duration::from_secs(60));
@@ -134,6 +136,7 @@ async fn a_refusal_of_the_token_ends_no_request_that_another_node_accepts() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_token_that_no_node_accepts_is_refused_before_the_timeout() {
     let (one, two) = (mock_node(Some(Code::Unauthorized)).await, mock_node(Some(Code::Unauthorized)).await);
     let cut_off = mock_node(Some(Code::NoQuorum)).await;

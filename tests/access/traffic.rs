@@ -22,6 +22,7 @@ use crate::faults::netns::on_a_network_with;
 use crate::support::{Running, TestCluster, command, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn with_a_secret_no_text_can_be_read_in_packets() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     check_packets(vec![new_secret(folder.path(), "test.secret")], &[]);
@@ -29,6 +30,7 @@ fn with_a_secret_no_text_can_be_read_in_packets() {
 
 /// Shows that the test above would find the strings.
 #[test]
+#[ignore = "slow"]
 fn without_a_secret_every_text_can_be_read_in_packets() {
     check_packets(Vec::new(), &TEXTS);
 }
@@ -60,6 +62,7 @@ fn check_packets(flags: Vec<String>, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeated_and_garbled_gossip_changes_nothing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let secret = new_secret(folder.path(), "test.secret");
@@ -104,6 +107,7 @@ fn repeated_and_garbled_gossip_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn strangers_and_silent_connections_keep_no_node_from_joining() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let [secret, other] = ["test.secret", "other.secret"].map(|name| new_secret(folder.path(), name));

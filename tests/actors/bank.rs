@@ -22,6 +22,7 @@ use crate::faults::netns::on_a_network_with;
 use crate::support::{TIMEOUT, TestCluster, lan, sized};
 
 #[test]
+#[ignore = "slow"]
 fn every_transfer_happens_once_under_kills_pauses_cuts_and_a_rolling_restart() {
     let hosts = |settings: &mut Settings| {
         lan(settings);

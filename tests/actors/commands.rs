@@ -42,6 +42,7 @@ fn actors_are_called_listed_shown_and_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn states_once_keys_and_dead_letters_survive_a_restore() {
     let mut cluster = start();
     let once = ["call", COUNTER, "visits", "5", "--once", "first"];

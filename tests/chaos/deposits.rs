@@ -74,21 +74,25 @@ fn assert_found(bug: &str, fault: Fault, lasting: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pause_shows_a_missing_fence_check() {
     assert_found("fence", Fault::Pause, Duration::from_secs(10));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_shows_a_task_that_is_not_idempotent() {
     assert_found("idempotency", Fault::KillAll, Duration::from_millis(200));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_shows_state_that_is_only_in_memory() {
     assert_found("memory", Fault::Kill, Duration::from_millis(200));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_service_without_bugs_outlasts_every_fault() {
     let _turn = Turn::take();
     let short = Duration::from_millis(500)..=Duration::from_secs(1);

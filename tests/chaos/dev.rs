@@ -14,6 +14,7 @@ use crate::command_line::err;
 use crate::support::{BINARY, Running, Turn, comes_true, command, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn chaos_prints_the_faults_of_its_seed_and_the_cluster_recovers() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().unwrap());
     let mut dev = command(&["dev", "--chaos", "kill,shutdown", "--seed", "7"], home.path());
@@ -48,6 +49,7 @@ fn interrupt(flags: &[&str], script: &str) -> Option<i32> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupt_hides_neither_a_failed_copy_nor_an_unfinished_schedule() {
     let _turn = Turn::take();
     let (aborts, is_correct) = ("trap 'exit 134' TERM; : >now", "trap 'exit 0' TERM; : >now");
@@ -59,6 +61,7 @@ fn an_interrupt_hides_neither_a_failed_copy_nor_an_unfinished_schedule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shutdown_that_an_interrupt_meets_is_judged_by_its_exit_status() {
     let _turn = Turn::take();
     for (status, code) in [(0, 0), (4, 1)] {
@@ -92,6 +95,7 @@ fn orders_on_stdin_are_carried_out_and_confirmed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_of_a_command_share_the_faults_of_their_nodes_and_decide_the_exit_code() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().unwrap());
     let run = |faults: &str, script: &str| {

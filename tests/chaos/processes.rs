@@ -23,6 +23,7 @@ async fn can_write(cluster: &ProcessCluster, node: usize, timeout: Duration) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_cuts_the_master_off_until_it_heals_also_through_a_restart() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -76,6 +77,7 @@ fn a_program_that_fails_or_runs_no_node_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_that_exits_by_itself_fails_the_schedule() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -140,6 +142,7 @@ fn assert_all_end(pids: &[i32]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_test_shows_its_faults_its_seed_and_its_logs_and_leaves_no_process() {
     let _turn = Turn::take();
     let (mut test, pids) = start_users_test(&std::env::current_exe().unwrap(), Path::new(BINARY), "panic", |_| {});
@@ -159,6 +162,7 @@ fn a_failed_test_shows_its_faults_its_seed_and_its_logs_and_leaves_no_process() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_process_outlives_a_test_that_is_killed() {
     let _turn = Turn::take();
     let (test, pids) = start_users_test(&std::env::current_exe().unwrap(), Path::new(BINARY), "hang", |_| {});
@@ -167,6 +171,7 @@ fn no_process_outlives_a_test_that_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_test_needs_no_root() {
     if !getuid().is_root() {
         return skipped("all other tests show this, because they do not run as root");

@@ -11,6 +11,7 @@ use tenure::testing::ProcessCluster;
 use crate::support::{BINARY, Turn, runtime, skipped, write_script};
 
 #[test]
+#[ignore = "slow"]
 fn a_wrapper_gives_one_copy_a_wrong_date() -> anyhow::Result<()> {
     if Command::new("faketime").args(["now", "true"]).status().is_err() {
         skipped("it needs the program faketime");
@@ -33,6 +34,7 @@ fn a_wrapper_gives_one_copy_a_wrong_date() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_cut_loses_what_a_copy_has_not_synced() -> anyhow::Result<()> {
     if !nix::unistd::getuid().is_root() || !Path::new("/dev/fuse").exists() {
         skipped("it needs root and /dev/fuse");

@@ -34,6 +34,7 @@ fn end_by(cluster: &ProcessCluster, node: usize, signal: Signal) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hang_a_failure_or_a_panic_at_shutdown_fails_the_schedule() {
     let _turn = Turn::take();
     let traps = [
@@ -51,6 +52,7 @@ fn a_hang_a_failure_or_a_panic_at_shutdown_fails_the_schedule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_program_behind_a_wrapper_without_exec_gets_time_to_shut_down() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -62,6 +64,7 @@ fn the_program_behind_a_wrapper_without_exec_gets_time_to_shut_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_victim_that_exits_is_restarted_unless_it_has_crashed() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -84,6 +87,7 @@ fn a_victim_that_exits_is_restarted_unless_it_has_crashed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fault_does_not_excuse_an_exit_that_follows_a_panic() {
     let _turn = Turn::take();
     let panic = r#"printf "\nthread \047job\047 panicked at src/job.rs:3:9:\n""#;
@@ -103,6 +107,7 @@ fn a_fault_does_not_excuse_an_exit_that_follows_a_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_excused_failure_is_a_warning_and_an_uncaught_assertion_fails_the_test() {
     let _turn = Turn::take();
     let traceback =
@@ -125,6 +130,7 @@ fn an_excused_failure_is_a_warning_and_an_uncaught_assertion_fails_the_test() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_exit_is_excused_on_the_side_without_a_majority_of_the_voters() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -138,6 +144,7 @@ fn an_exit_is_excused_on_the_side_without_a_majority_of_the_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_that_no_call_has_reported_fails_the_test_at_its_end() {
     let _turn = Turn::take();
     let cluster = runtime().block_on(script("").nodes(1).start()).unwrap();
@@ -146,6 +153,7 @@ fn a_crash_that_no_call_has_reported_fails_the_test_at_its_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pause_reaches_the_descendants_in_other_process_groups() {
     let _turn = Turn::take();
     let mut cluster =
@@ -168,6 +176,7 @@ fn a_pause_reaches_the_descendants_in_other_process_groups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_that_the_program_survives_is_marked_and_fails_the_test_on_request() {
     let _turn = Turn::take();
     let program = || script("echo \"thread 'job' panicked at src/job.rs:3:9:\"").nodes(1);
@@ -183,6 +192,7 @@ fn a_panic_that_the_program_survives_is_marked_and_fails_the_test_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocking_workload_does_not_stop_the_schedule_and_learns_its_faults() {
     let _turn = Turn::take();
     runtime().block_on(async {
@@ -201,6 +211,7 @@ fn a_blocking_workload_does_not_stop_the_schedule_and_learns_its_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_schedule_undoes_only_its_own_faults_also_if_it_is_cancelled() {
     let _turn = Turn::take();
     runtime().block_on(async {

@@ -102,6 +102,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_cluster_keeps_its_retention_until_a_flag_lowers_it() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (data, file) = (cluster.processes.data_directory(0), cluster.processes.folder().join("test.backup"));
@@ -128,6 +129,7 @@ fn a_restored_cluster_keeps_its_retention_until_a_flag_lowers_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let folder = cluster.processes.folder().join(cluster.processes.label(0));

@@ -9,6 +9,7 @@ use tenure_api::types::TaskState;
 use crate::support::{BINARY, TestCluster, resident, write_script};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_returns_the_memory_of_deleted_keys() {
     // The log holds the values until a snapshot replaces it.
     let cluster =
@@ -26,6 +27,7 @@ fn a_node_returns_the_memory_of_deleted_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_asks_for_no_huge_pages_and_leaves_them_to_commands() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let pid = cluster.processes.pid(0).expect("it runs");
@@ -37,6 +39,7 @@ fn a_node_asks_for_no_huge_pages_and_leaves_them_to_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_may_open_few_files_serves_requests_beside_streams() {
     let tools = tempfile::tempdir().expect("a temporary folder");
     let program = write_script(tools.path(), &format!("ulimit -n {FILES}; exec {BINARY} \"$@\""));

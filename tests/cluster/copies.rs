@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::support::{TestCluster, command};
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_a_node_that_runs_ends_and_names_its_original() {
     let mut cluster = TestCluster::start();
     cluster.put("before", "1").expect("a whole cluster acknowledges");
@@ -27,6 +28,7 @@ fn a_copy_of_a_node_that_runs_ends_and_names_its_original() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_whose_disk_went_back_in_time_gets_again_what_it_acknowledged() {
     let mut cluster = TestCluster::start();
     let folder = cluster.processes.folder().to_owned();

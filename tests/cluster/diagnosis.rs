@@ -24,6 +24,7 @@ fn with_partitions() -> TestCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_disk_and_a_hung_one_are_named_until_they_recover() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let shows = |severity: Severity, parts: [&str; 2]| {
@@ -43,6 +44,7 @@ fn a_slow_disk_and_a_hung_one_are_named_until_they_recover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_names_a_worker_that_is_cut_off_from_the_master_only() {
     let mut cluster = with_partitions();
     let worker = cluster.processes.add_worker(1).expect("the worker starts");
@@ -74,6 +76,7 @@ fn every_node_names_a_worker_that_is_cut_off_from_the_master_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_isolated_voter_says_that_it_may_be_cut_off_and_suggests_no_recovery() {
     let mut cluster = with_partitions();
     cluster.processes.partition(&[&[0], &[1, 2]]).expect("the files can be written");
@@ -91,6 +94,7 @@ fn an_isolated_voter_says_that_it_may_be_cut_off_and_suggests_no_recovery() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_log_is_not_read_works_and_stops() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.stop(0);

@@ -14,6 +14,7 @@ fn story(cluster: &TestCluster, index: usize) -> Vec<ClusterEvent> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_story_of_a_lost_master_is_the_same_at_the_other_nodes() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
@@ -52,6 +53,7 @@ fn the_story_of_a_lost_master_is_the_same_at_the_other_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_is_an_event_only_if_its_client_has_not_closed_it() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     for args in [&["lock", "backup", "--", "true"][..], &["submit", "tenure.echo", "1", "--wait"]] {

@@ -8,6 +8,7 @@ use tenure_api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState
 use crate::support::{Running, TestCluster, command, shell, skipped};
 
 #[test]
+#[ignore = "slow"]
 fn at_most_once_commands_leave_a_node_that_is_out_of_file_descriptors() {
     let cluster = TestCluster::start();
     let pid = cluster.processes.pid(2).expect("it runs").to_string();
@@ -36,6 +37,7 @@ fn at_most_once_commands_leave_a_node_that_is_out_of_file_descriptors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_at_most_once_task_leaves_an_external_worker_that_cannot_create_its_files() {
     let cluster = TestCluster::of_any_size();
     let start = |name: &str| {

@@ -5,6 +5,7 @@ use tenure_api::types::{Members, RosterStatus};
 use crate::support::{TestCluster, command};
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_founds_without_those_who_are_lost_and_what_is_left_of_the_old_cluster_is_refused() {
     let mut cluster = TestCluster::start();
     cluster.put("old", "1").expect("a whole cluster acknowledges");

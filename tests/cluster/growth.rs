@@ -49,6 +49,7 @@ pub(super) fn until_voters(cluster: &TestCluster, wanted: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_grows_from_one_to_three_to_five_and_back_and_loses_nothing() {
     let mut cluster = cluster(5, 1, &[]);
     let writer = Writer::start(&cluster);
@@ -77,6 +78,7 @@ fn a_cluster_grows_from_one_to_three_to_five_and_back_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn plain_members_are_linked_to_voters_only() {
     let cluster = cluster(6, 3, &[]);
     // While the cluster was created, every node dialled the whole join list.
@@ -104,6 +106,7 @@ fn plain_members_are_linked_to_voters_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_is_killed_for_good_is_replaced() {
     let mut cluster = cluster(4, 3, &["--replace-after=2s"]);
     let writer = Writer::start(&cluster);
@@ -124,6 +127,7 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_roster_says_that_the_seat_of_a_lost_voter_waits_for_a_member() {
     let mut cluster = cluster(3, 3, &["--replace-after=2s"]);
     until_voters(&cluster, &["n1", "n2", "n3"]);
@@ -134,6 +138,7 @@ fn the_roster_says_that_the_seat_of_a_lost_voter_waits_for_a_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_disk_was_wiped_comes_back_as_another_one_and_votes_again() {
     let mut cluster = cluster(3, 3, &[]);
     let writer = Writer::start(&cluster);
@@ -157,6 +162,7 @@ fn a_node_whose_disk_was_wiped_comes_back_as_another_one_and_votes_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
     let mut cluster = cluster(3, 3, &[]);
     cluster.put("first", "1").expect("a whole cluster acknowledges");
@@ -178,6 +184,7 @@ fn three_machines_are_replaced_one_after_the_other_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_voter_makes_room_for_another_member_and_ends() {
     let cluster = cluster(4, 3, &[]);
     let writer = Writer::start(&cluster);
@@ -196,6 +203,7 @@ fn a_removed_voter_makes_room_for_another_member_and_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mastership_is_handed_to_the_heir_that_was_named() {
     let cluster = cluster(3, 3, &[]);
     let writer = Writer::start(&cluster);

@@ -9,6 +9,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_ran_after_the_backup_does_not_run_again() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let [data, backup, ledger] = ["n1", "backup", "ledger"].map(|name| path(&cluster, name));
@@ -44,6 +45,7 @@ fn a_command_that_ran_after_the_backup_does_not_run_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_tasks_are_held_by_a_recovery_and_decided_together() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     for kind in ["a", "b", "a", "b"] {

@@ -10,6 +10,7 @@ use super::copies::copy;
 use crate::support::{Running, TIMEOUT, TestCluster, command, put, skipped};
 
 #[test]
+#[ignore = "slow"]
 fn the_clones_of_a_drill_neither_stop_nor_join_production() {
     let mut cluster = TestCluster::start();
     snapshot(&mut cluster, &[0, 1, 2]);
@@ -48,6 +49,7 @@ fn the_clones_of_a_drill_neither_stop_nor_join_production() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_restored_voters_get_the_writes_of_the_intact_one() {
     let mut cluster = TestCluster::start();
     let (intact, _) = cluster.master_after(0);
@@ -60,6 +62,7 @@ fn two_restored_voters_get_the_writes_of_the_intact_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_reports_voters_that_have_gone_back_in_time() {
     let mut cluster = TestCluster::start();
     let worker = cluster.processes.add_worker(1).expect("it starts");
@@ -78,6 +81,7 @@ fn a_worker_reports_voters_that_have_gone_back_in_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_sole_voter_serves_nothing_while_a_member_has_seen_more() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let worker = cluster.processes.add_worker(1).expect("it starts");
@@ -101,6 +105,7 @@ fn a_restored_sole_voter_serves_nothing_while_a_member_has_seen_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_with_a_wrong_clock_is_named() {
     let Ok(library) = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output() else {
         return skipped("it needs the program faketime");

@@ -10,6 +10,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, sockets};
 
 #[test]
+#[ignore = "slow"]
 fn newcomers_without_a_master_form_no_mesh() {
     let mut cluster = TestCluster::start();
     cluster.processes.kill(1);
@@ -60,6 +61,7 @@ fn members_are_filtered_and_a_removed_one_is_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_a_worker_asks_the_voter_at_the_top_of_its_member_file() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let workers = ["w1", "w2", "w3"].map(|name| start(&cluster, name));

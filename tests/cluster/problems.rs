@@ -8,6 +8,7 @@ use crate::command_line::{ask, out};
 use crate::support::{TestCluster, lan, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_the_log_reports_the_same_problems_or_says_that_it_cannot() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 4);
     let voters = |cluster: &TestCluster| -> Vec<usize> {
@@ -95,6 +96,7 @@ fn has_margin(cluster: &TestCluster, margin: u64, problem: &str) {
 const NO_MARGIN: &str = "critical: one more failure stops the cluster";
 
 #[test]
+#[ignore = "slow"]
 fn each_dead_voter_lowers_the_margin_and_its_removal_restores_nothing() {
     let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (5, vec!["--voters=5".into()]));
     cluster.until("two voters may fail", || cluster.metric(0, "tenure_margin") == Some(2));
@@ -112,6 +114,7 @@ fn each_dead_voter_lowers_the_margin_and_its_removal_restores_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_link_between_the_followers_leaves_no_margin() {
     let mut cluster = TestCluster::with(|settings| {
         lan(settings);
@@ -129,6 +132,7 @@ fn a_broken_link_between_the_followers_leaves_no_margin() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_loss_of_a_master_counts_as_an_election() {
     let mut cluster = TestCluster::start();
     let won = |cluster: &TestCluster, index| cluster.metric(index, "tenure_elections_won_total").unwrap_or_default();

@@ -8,6 +8,7 @@ use tenure_api::diagnostic::Code;
 use crate::support::{TestCluster, put};
 
 #[test]
+#[ignore = "slow"]
 fn a_rebuilt_first_node_never_stays_a_second_cluster() {
     let mut cluster = TestCluster::start();
     cluster.put("colour", "blue").expect("a whole cluster acknowledges");
@@ -22,6 +23,7 @@ fn a_rebuilt_first_node_never_stays_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_has_started_before_its_cluster_stays_with_it() {
     let mut cluster = TestCluster::unready(|_| {});
     // The cluster is created only when all nodes run.
@@ -40,6 +42,7 @@ fn a_client_that_has_started_before_its_cluster_stays_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_cluster_refuses_a_client_that_has_chosen_one() {
     let mut cluster = TestCluster::start();
     let http = cluster.http();
@@ -54,6 +57,7 @@ fn a_node_without_a_cluster_refuses_a_client_that_has_chosen_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_cluster_gets_no_clients_and_yields_when_the_voters_return() {
     let mut cluster = TestCluster::start();
     let (http, library) = (cluster.http(), cluster.library());

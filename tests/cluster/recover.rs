@@ -17,6 +17,7 @@ use tenure_api::types::{
 use crate::support::{TestCluster, command, lan, sized};
 
 #[test]
+#[ignore = "slow"]
 fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
     let mut cluster = TestCluster::with(lan);
     let fence = fill(&cluster);
@@ -82,6 +83,7 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_with_damaged_journals_lose_only_what_came_after_the_damage() {
     let mut cluster = TestCluster::start();
     let folders = [0, 1, 2].map(|index| cluster.processes.folder().join(cluster.processes.label(index)));

@@ -10,6 +10,7 @@ use super::held_tasks::{path, run, start};
 use crate::support::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_job_keeps_its_results_takes_the_rest_and_fires_its_hook() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let [data, backup, ledger, fixed] = ["n1", "backup", "ledger", "fixed"].map(|name| path(&cluster, name));

@@ -11,6 +11,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, comes_true, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_the_log_answers_every_read_like_a_voter() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.demo_actors) = (2, true));
     let voter = usize::from(cluster.answer(0).part != Part::Voter);

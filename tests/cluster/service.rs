@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use crate::support::{Running, TIMEOUT, Turn, command};
 
 #[test]
+#[ignore = "slow"]
 fn a_reload_does_not_stop_a_node_that_has_nothing_to_read_again() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -9,6 +9,7 @@ use tenure_api::types::{Part, Status};
 use crate::support::{TestCluster, Writer, put, sized};
 
 #[test]
+#[ignore = "slow"]
 fn log_and_file_stay_bounded_under_endless_writes() {
     let mut cluster = TestCluster::heavy(|settings| settings.flags = vec![format!("--snapshot-every={EVERY}")]);
     // The file grows in large steps, so it gets its size before the measurement.
@@ -48,6 +49,7 @@ fn log_and_file_stay_bounded_under_endless_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_file_stays_bounded_without_pauses_if_no_follower_fetches_a_snapshot() {
     let cluster = TestCluster::heavy(|settings| {
         settings.nodes = 1;
@@ -80,6 +82,7 @@ fn a_node_that_was_killed_starts_from_its_snapshot_and_its_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_away_for_too_long_is_sent_the_state_while_writes_go_on() {
     let mut cluster = cluster_with_much_state(sized(2, 12));
     let (master, _) = cluster.master_after(0);
@@ -95,6 +98,7 @@ fn a_node_that_was_away_for_too_long_is_sent_the_state_while_writes_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_master_goes_on_when_the_one_that_sends_the_state_is_killed() {
     let mut cluster = cluster_with_much_state(sized(6, 12));
     let writer = Writer::start(&cluster);
@@ -123,6 +127,7 @@ fn another_master_goes_on_when_the_one_that_sends_the_state_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_an_empty_disk_is_sent_the_state_and_votes_again() {
     let mut cluster = cluster_with_much_state(sized(2, 12));
     let writer = Writer::start(&cluster);

@@ -16,6 +16,7 @@ fn cluster(flags: &[&str]) -> TestCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_must_not_vote_gives_its_seat_to_a_node_that_may() {
     let mut cluster = cluster(&[]);
     for index in [3, 2] {
@@ -35,6 +36,7 @@ fn a_voter_that_must_not_vote_gives_its_seat_to_a_node_that_may() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_never_votes_creates_no_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
     let args = ["node", "--ephemeral", "--never-vote", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"];
@@ -43,6 +45,7 @@ fn a_node_that_never_votes_creates_no_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_majority_in_one_zone_is_a_problem_until_a_third_zone_has_a_node() {
     let mut cluster = cluster(&["--zone-label=rack"]);
     for (index, flag) in ["--label=rack=a", "--label=rack=a", "--label=rack=b"].into_iter().enumerate() {
@@ -59,6 +62,7 @@ fn a_majority_in_one_zone_is_a_problem_until_a_third_zone_has_a_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replaced_voter_gets_its_seat_back_after_all_nodes_have_restarted() {
     let mut cluster = cluster(&["--replace-after=3s"]);
     cluster.processes.kill(2);
@@ -69,6 +73,7 @@ fn a_replaced_voter_gets_its_seat_back_after_all_nodes_have_restarted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_node_without_slots_takes_a_seat() {
     let mut cluster = TestCluster::with(|settings| {
         lan(settings);

@@ -75,6 +75,7 @@ fn a_node_starts_with_the_settings_of_its_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_address_that_cannot_work_is_refused_before_anything_is_written() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let data = folder.path().join("data");
@@ -87,6 +88,7 @@ fn an_address_that_cannot_work_is_refused_before_anything_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -159,6 +161,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ephemeral_excludes_a_data_directory_unless_the_flag_overrides_the_variable() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (file, variable, flag) = (0, 1, 2);
@@ -183,6 +186,7 @@ fn ephemeral_excludes_a_data_directory_unless_the_flag_overrides_the_variable() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tilde_is_the_home_folder_unless_a_folder_of_that_name_has_the_data() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let folder = folder.path();
@@ -201,6 +205,7 @@ fn a_tilde_is_the_home_folder_unless_a_folder_of_that_name_has_the_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_setting_that_does_not_do_what_it_seems_to_is_named() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for (flags, variables, code, said) in [

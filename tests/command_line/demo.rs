@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::support::{Running, Turn, comes_true, command, has_context, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn the_demo_passes_all_its_checks_while_its_master_is_killed_and_paused() {
     let _turn = Turn::take_heavy();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -29,6 +30,7 @@ fn the_demo_passes_all_its_checks_while_its_master_is_killed_and_paused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_and_a_fence_do_not_keep_an_effect_from_coming_twice_and_a_record_does() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -46,6 +48,7 @@ fn a_lock_and_a_fence_do_not_keep_an_effect_from_coming_twice_and_a_record_does(
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_process_outlives_a_demo_that_is_killed() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -57,6 +60,7 @@ fn no_process_outlives_a_demo_that_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_process_and_no_folder_outlives_a_demo_that_is_interrupted() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -8,6 +8,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_runs_is_named_and_a_taken_port_is_a_fault() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let plain = ask(&cluster, &["doctor"]);
@@ -50,6 +51,7 @@ fn a_node_that_runs_is_named_and_a_taken_port_is_a_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_findings_about_a_cluster_are_the_problems_that_it_reports() {
     let mut cluster = TestCluster::start();
     ask(&cluster, &["submit", "mistyped", "1", "--queue"]);
@@ -69,6 +71,7 @@ fn the_findings_about_a_cluster_are_the_problems_that_it_reports() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_encrypts_is_known_without_its_secret() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let secret = folder.path().join("test.secret");

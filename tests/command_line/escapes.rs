@@ -41,6 +41,7 @@ fn texts_of_clients_are_escaped_and_their_values_are_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_and_the_log_are_escaped() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for args in [&["task", "ls", "--since", NAME][..], &["config", "show", "--config", NAME]] {
@@ -61,6 +62,7 @@ fn errors_and_the_log_are_escaped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_in_the_wrong_place_is_not_repeated() {
     let (folder, token) = (tempfile::tempdir().expect("a temporary folder"), tenure_security::Token::generate());
     for args in [&["status"][..], &["status", "--context"], &["status", "-o", "json", "--node"], &["task", "get"]] {

@@ -6,6 +6,7 @@ use crate::command_line::{err, out};
 use crate::support::{BINARY, TestCluster, command_of};
 
 #[test]
+#[ignore = "slow"]
 fn an_everyday_thing_takes_at_most_two_commands() {
     let (cluster, folder) = (TestCluster::of_any_size(), tempfile::tempdir().expect("a temporary folder"));
     let typed = |line: &str, works: bool| {

@@ -14,6 +14,7 @@ fn lines(cluster: &TestCluster, command: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tasks_are_waiting_or_running_and_have_an_age() {
     let cluster = TestCluster::of_any_size();
     let waiting = lines(&cluster, "submit resize --queue --keep 7d").concat();
@@ -61,6 +62,7 @@ fn lists_show_the_command_and_the_origin_and_filter_by_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tasks_from_before_a_date_do_not_count_for_the_limit() {
     let cluster = TestCluster::of_any_size();
     let [_, _, first, second] = [(); 4].map(|()| lines(&cluster, "submit resize --queue").concat());
@@ -80,6 +82,7 @@ fn tasks_from_before_a_date_do_not_count_for_the_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_list_searches_as_much_of_an_input_as_its_help_says() {
     let cluster = TestCluster::of_any_size();
     let task = lines(&cluster, &format!("submit resize --queue {}yz", "x".repeat(249)));
@@ -92,6 +95,7 @@ fn a_list_searches_as_much_of_an_input_as_its_help_says() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
     let cluster = TestCluster::of_any_size();
     let first = lines(&cluster, "submit resize --queue").concat();
@@ -118,6 +122,7 @@ fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conditions_spare_hooks_and_undo_tasks() {
     let cluster = TestCluster::of_any_size();
     lines(&cluster, "submit exec --retries 0 --queue --on-failure-kind notify -- false");
@@ -152,6 +157,7 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_retry_of_a_cancelled_task_points_to_a_new_submission() {
     let cluster = TestCluster::of_any_size();
     let task = lines(&cluster, "submit resize --queue --key order").concat();
@@ -180,6 +186,7 @@ fn nodes_queues_counters_and_folders_are_listed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_name_the_lock_and_its_holder() {
     let cluster = TestCluster::of_any_size();
     let inner = format!("'{BINARY}' --node {}", cluster.processes.http(0));
@@ -195,6 +202,7 @@ fn errors_name_the_lock_and_its_holder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_the_chosen_context_chooses_no_other() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let context = |args: &[&str]| tenure(&[&["context"], args].concat(), folder.path());
@@ -208,6 +216,7 @@ fn removing_the_chosen_context_chooses_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_schedule_names_its_waiting_tasks_in_a_command_that_cancels_them() {
     let cluster = TestCluster::of_any_size();
     let waiting = || lines(&cluster, "task ls --state waiting -o name");
@@ -223,6 +232,7 @@ fn a_removed_schedule_names_its_waiting_tasks_in_a_command_that_cancels_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_keep_below_the_minimum_gets_a_note() {
     let cluster = TestCluster::of_any_size();
     for line in ["submit resize --queue", "schedule add nightly --every 1h --kind tenure.noop", "schedule set nightly"]

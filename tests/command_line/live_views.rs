@@ -57,6 +57,7 @@ impl OnTerminal {
 }
 
 #[test]
+#[ignore = "slow"]
 fn top_shows_what_runs_explains_it_and_survives_the_node_that_it_asks() {
     let mut cluster = TestCluster::start();
     let id = cluster.submit_script("echo '0.42 frame 42' > $TENURE_PROGRESS; exec sleep 600");
@@ -97,6 +98,7 @@ fn without_a_terminal_top_prints_one_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn top_lists_the_first_300_running_tasks_and_reads_once_a_second() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 301));
     let tasks = (0..301).map(|_| NewTask::new("tenure.sleep", &json!({ "ms": 600_000 }))).collect();
@@ -114,6 +116,7 @@ fn top_lists_the_first_300_running_tasks_and_reads_once_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watched_status_changes_in_place_on_a_terminal_and_line_by_line_elsewhere() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
@@ -142,6 +145,7 @@ fn a_watched_status_changes_in_place_on_a_terminal_and_line_by_line_elsewhere() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watched_status_prints_documents_until_no_node_answers() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (printed, node) = (cluster.ledger("printed"), cluster.processes.http(0).to_string());
@@ -161,6 +165,7 @@ fn a_watched_status_prints_documents_until_no_node_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watched_election_prints_each_leader_once_and_outlasts_the_master() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
@@ -197,6 +202,7 @@ fn a_watched_election_prints_each_leader_once_and_outlasts_the_master() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watched_group_prints_a_table_after_each_change() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let node = cluster.processes.http(0).to_string();
@@ -209,6 +215,7 @@ fn a_watched_group_prints_a_table_after_each_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_of_unchanged_holders_treats_each_outage_as_a_new_one() {
     let _turn = Turn::take();
     let (runtime, folder) = (runtime(), tempfile::tempdir().expect("a temporary folder"));

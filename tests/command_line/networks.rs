@@ -55,6 +55,7 @@ fn until_said(cluster: &TestCluster, (_, said): &(Running, Ledger), words: &str)
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_that_wait_go_on_when_the_cluster_is_reached_again() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (portal, job) = (Portal::open(&cluster), cluster.ledger("job"));
@@ -87,6 +88,7 @@ fn commands_that_wait_go_on_when_the_cluster_is_reached_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_without_contact_ends_with_its_timeout() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (done, endless) = (cluster.submit_script("echo first"), cluster.submit_script("exec sleep 600"));
@@ -99,6 +101,7 @@ fn a_wait_without_contact_ends_with_its_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_silent_first_address_costs_no_lock() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");

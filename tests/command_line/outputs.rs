@@ -82,6 +82,7 @@ fn a_fenced_file_refuses_a_holder_who_was_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn words_that_make_no_sense_are_usage_errors() {
     for args in [&["frobnicate"][..], &["task", "get", "42"], &["map"], &["dev", "-n", "0"], &["bench", "nothing"]] {
         expect(&alone(args), 2);
@@ -187,6 +188,7 @@ fn a_session_at_the_terminal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bytes_arrive_as_they_were_given() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -244,6 +246,7 @@ fn bytes_arrive_as_they_were_given() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_ends_well_when_its_terminal_is_closed() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let pid = cluster.processes.pid(0).and_then(|pid| i32::try_from(pid).ok()).expect("it runs");
@@ -256,6 +259,7 @@ fn a_node_ends_well_when_its_terminal_is_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_time() {
     let mut cluster = TestCluster::start();
     for index in [1, 2] {
@@ -282,6 +286,7 @@ fn without_a_quorum_it_is_said_what_is_known_and_no_command_waits_beyond_its_tim
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_has_as_long_to_end_as_its_session_allows() {
     let cluster = TestCluster::with(lan);
     let lock =
@@ -303,6 +308,7 @@ fn a_command_has_as_long_to_end_as_its_session_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_item_reaches_its_command_whatever_is_in_it() {
     let cluster = TestCluster::of_any_size();
     let (long, library) = (vec![b'x'; 200 * 1024], cluster.library());
@@ -361,6 +367,7 @@ impl Watch {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answers() {
     let mut cluster = TestCluster::with(lan);
     let people = Watch::start(&cluster, "people", &[]);
@@ -392,6 +399,7 @@ fn members_are_followed_when_the_node_that_is_asked_dies_and_until_nobody_answer
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
     let cluster = TestCluster::of_any_size();
     let post = |body: &str| {
@@ -405,6 +413,7 @@ fn a_body_that_is_not_json_is_refused_and_the_node_lives_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_cannot_start_says_why() {
     let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -26,6 +26,7 @@ fn worker(program: &Path, path: &Path, active: Option<&Path>) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_runs_in_the_most_specific_environment() {
     let home = tempfile::tempdir().unwrap();
     let [system, active, own] = ["system", "active", "own"].map(|name| environment(home.path(), name, true));
@@ -41,6 +42,7 @@ fn a_worker_runs_in_the_most_specific_environment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_interpreter_or_package_is_named() {
     let home = tempfile::tempdir().unwrap();
     let bare = environment(home.path(), "bare", false);

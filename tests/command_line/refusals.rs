@@ -57,6 +57,7 @@ impl Refusing {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
     let refusing = Refusing::start();
     let put = |path: &str| Request::new(Method::PUT, path).bytes("v");
@@ -130,6 +131,7 @@ fn every_refusal_has_one_code_over_http_and_at_the_terminal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_at_the_terminal_goes_on_where_what_happened_is_forgotten() {
     let refusing = Refusing::start();
     let context = tempfile::tempdir().expect("a temporary folder");

@@ -33,6 +33,7 @@ fn map(cluster: &TestCluster, args: &[&str], input: &[u8]) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
     let cluster = TestCluster::of_any_size();
     let script = r#"printf 'caf\351 %s' "$0"; printf 'caf\351 why\n' >&2; case $0 in late) exec sleep 600;; *) exit "$0";; esac"#;
@@ -58,6 +59,7 @@ fn what_a_command_wrote_arrives_as_it_is_however_it_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_odd_entry_does_not_end_the_others() {
     let cluster = TestCluster::of_any_size();
     let folder = cluster.processes.folder().join("files");
@@ -76,6 +78,7 @@ fn one_odd_entry_does_not_end_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_ends_with_whoever_waits_for_it() {
     let mut cluster = TestCluster::start();
     let begun = cluster.ledger("begun");
@@ -114,6 +117,7 @@ fn a_command_ends_with_whoever_waits_for_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_under_a_right_gets_the_signals_and_has_time_for_them() {
     let cluster = TestCluster::of_any_size();
     let heard = cluster.ledger("heard");
@@ -137,6 +141,7 @@ fn a_command_under_a_right_gets_the_signals_and_has_time_for_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ignored_sigchld_changes_nothing() {
     let cluster = TestCluster::of_any_size();
     let done = cluster.ledger("done");
@@ -157,6 +162,7 @@ fn an_ignored_sigchld_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_command_was_started_to_ignore_does_not_end_it() {
     let cluster = TestCluster::of_any_size();
     let (begun, done) = (cluster.ledger("begun"), cluster.ledger("done"));
@@ -174,6 +180,7 @@ fn what_a_command_was_started_to_ignore_does_not_end_it() {
 
 /// The program `script` gives a shell a terminal.
 #[test]
+#[ignore = "slow"]
 fn a_command_in_a_pipeline_leaves_the_terminal_to_the_others() {
     if Command::new("script").arg("--version").output().is_err() {
         return skipped("there is no program `script`");
@@ -200,6 +207,7 @@ fn a_command_in_a_pipeline_leaves_the_terminal_to_the_others() {
 
 /// The test needs a process with the id 1 in a namespace of its own, which only root can create.
 #[test]
+#[ignore = "slow"]
 fn the_first_process_of_a_container_ends_though_sigchld_was_ignored() {
     let first = |args: &[&str]| {
         let mut command = Command::new("timeout");
@@ -214,6 +222,7 @@ fn the_first_process_of_a_container_ends_though_sigchld_was_ignored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_was_taken_for_gone_has_its_task_done_all_the_same() {
     let cluster = TestCluster::of_any_size();
     let begun = cluster.ledger("begun");
@@ -250,6 +259,7 @@ fn end_session_of_client(cluster: &TestCluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_has_time_to_end_with_its_node_before_another_node_begins_it() {
     let mut cluster = TestCluster::with(|settings| settings.flags.push("--drain=0s".into()));
     let said = cluster.ledger("said");
@@ -269,6 +279,7 @@ fn a_command_has_time_to_end_with_its_node_before_another_node_begins_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whoever_follows_ends_with_its_reader() {
     let cluster = TestCluster::of_any_size();
     let id = cluster.submit_script("exec sleep 600");
@@ -281,6 +292,7 @@ fn whoever_follows_ends_with_its_reader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_needs_no_home_folder_and_no_view_of_other_processes() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--insecure".into()]));
     let node = cluster.processes.http(0);

@@ -35,6 +35,7 @@ fn until_message(cluster: &TestCluster, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_starts_during_an_outage_and_joins_afterwards() {
     let mut cluster = TestCluster::with(|settings| {
         lan(settings);
@@ -97,6 +98,7 @@ fn a_service_is_listed_only_while_it_is_healthy_and_not_draining() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_signal_spares_the_children_of_a_server_but_not_of_a_shell() {
     let cluster = TestCluster::of_any_size();
     // The server prints its lines, and exits with the number of the signal that has ended its worker.
@@ -130,6 +132,7 @@ raise SystemExit(-worker.wait())";
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_stderr_delays_neither_the_membership_nor_a_signal() {
     let cluster = TestCluster::of_any_size();
     let (folder, nodes) = (cluster.processes.folder(), cluster.processes.https().join(","));

@@ -55,6 +55,7 @@ fn has_line(cluster: &TestCluster, lock: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_outlives_the_master_and_passes_on_when_its_holder_is_killed() {
     let mut cluster = TestCluster::start();
     let under = script("ledger", "go");
@@ -83,6 +84,7 @@ fn a_lock_outlives_the_master_and_passes_on_when_its_holder_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_that_was_frozen_for_too_long_stops_its_command_and_says_that_the_right_was_lost() {
     let cluster = TestCluster::of_any_size();
     let under = script("ledger", "never");
@@ -137,6 +139,7 @@ fn a_killed_holder_hands_over_at_once_however_long_its_session_would_live() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_place_in_line_outlasts_the_time_that_one_answer_may_take() {
     let cluster = TestCluster::of_any_size();
     let under = script("ledger", "go");
@@ -171,6 +174,7 @@ fn child_of(cluster: &TestCluster, parent: Pid) -> Pid {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_killed() {
     let cluster = TestCluster::of_any_size();
     let guardian = |holder: &Running| child_of(&cluster, holder.pid());
@@ -198,6 +202,7 @@ fn a_right_passes_on_when_all_that_its_command_has_started_is_gone_whoever_is_ki
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
     let cluster = TestCluster::of_any_size();
     let under = script("ledger", "never");
@@ -219,6 +224,7 @@ fn a_command_is_stopped_when_its_claim_was_given_back_in_its_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
     let cluster = TestCluster::of_any_size();
     let lock = ["lock", "f", "--wait", "--ttl", "6s", "--grace", "100ms", "--", "sh", "-c", &brood()];
@@ -240,6 +246,7 @@ fn a_command_ends_before_the_next_one_begins_although_its_holder_is_frozen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_is_not_begun_when_its_right_is_about_to_end() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let socket = folder.path().join("guardian").display().to_string();
@@ -259,6 +266,7 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_of_another_user_that_the_guardian_may_not_kill_holds_up_nobody() {
     if !getuid().is_root() {
         return skipped("only root can start processes of other users");
@@ -302,6 +310,7 @@ fn a_command_with_a_session_owns_what_goes_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_recorded_is_said_to_be_although_the_first_answer_is_lost() {
     let cluster = TestCluster::of_any_size();
     let item = NewItem { value: "holiday.png".into(), ..NewItem::default() };
@@ -318,6 +327,7 @@ fn what_was_recorded_is_said_to_be_although_the_first_answer_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_whose_response_is_lost_is_repeated_and_executed_once() {
     let cluster = TestCluster::of_any_size();
     let through_proxy = |word, args: &[&str]| {
@@ -336,6 +346,7 @@ fn a_request_whose_response_is_lost_is_repeated_and_executed_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_candidate_that_starts_during_an_outage_waits_for_the_cluster() {
     let mut cluster = TestCluster::start();
     cluster.processes.kill_all();

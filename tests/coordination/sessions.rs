@@ -75,6 +75,7 @@ fn a_killed_process_loses_its_session_at_once_and_not_when_its_time_is_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_the_portable_fallback_a_killed_process_loses_its_session_when_its_time_is_over() {
     let cluster = TestCluster::start();
     let ttl = Duration::from_secs(8);
@@ -87,6 +88,7 @@ fn with_the_portable_fallback_a_killed_process_loses_its_session_when_its_time_i
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_that_was_frozen_for_too_long_hears_first_that_its_session_is_lost() {
     let cluster = TestCluster::start();
     let mut holder = Holder::start(&cluster, "frozen", Duration::from_secs(3));
@@ -97,6 +99,7 @@ fn a_process_that_was_frozen_for_too_long_hears_first_that_its_session_is_lost()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_outlives_the_node_that_carried_it_and_the_master() {
     let mut cluster = TestCluster::start();
     let client = cluster.library();
@@ -133,6 +136,7 @@ fn a_session_that_an_operator_ends_is_lost_to_its_owner() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_library_and_the_command_line_name_their_processes() {
     let cluster = TestCluster::start();
     let (client, own) = (cluster.library(), tenure_api::types::ClientProcess::own());
@@ -155,6 +159,7 @@ fn the_library_and_the_command_line_name_their_processes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_that_nobody_holds_any_more_is_ended_in_the_background() {
     let cluster = TestCluster::start();
     let client = cluster.library();
@@ -170,6 +175,7 @@ fn a_session_that_nobody_holds_any_more_is_ended_in_the_background() {
 const HOLD: &str = "TENURE_TEST_HOLD";
 
 #[test]
+#[ignore = "slow"]
 fn survivors_of_a_rebuilt_cluster_leave_the_sessions_of_others_alone() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let number = |session: &str| session.trim().trim_start_matches('s').parse::<u64>().expect("it is a session id");

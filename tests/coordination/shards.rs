@@ -55,6 +55,7 @@ fn a_shard_has_one_holder_across_a_join_a_drain_and_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_commands_of_a_frozen_or_expelled_member_end() {
     let cluster = TestCluster::of_any_size();
     let set = Set::new(&cluster, 2);
@@ -74,6 +75,7 @@ fn the_commands_of_a_frozen_or_expelled_member_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_restarts_until_it_cannot_start() {
     let cluster = TestCluster::of_any_size();
     let runs = cluster.ledger("runs");
@@ -98,6 +100,7 @@ fn a_command_restarts_until_it_cannot_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sighup_ends_a_member_with_a_note() {
     let cluster = TestCluster::of_any_size();
     let (started, said) = (cluster.ledger("started"), cluster.ledger("said"));

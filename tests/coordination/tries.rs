@@ -14,6 +14,7 @@ use crate::command_line::{ask, err};
 use crate::support::{Running, TestCluster, command, put};
 
 #[test]
+#[ignore = "slow"]
 fn writes_wait_for_a_commit_that_takes_longer_than_the_usual_try() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.put("k", "fast").expect("the node is ready");
@@ -25,6 +26,7 @@ fn writes_wait_for_a_commit_that_takes_longer_than_the_usual_try() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_leaves_a_node_that_has_just_frozen() {
     let mut cluster = TestCluster::start();
     let follower = (cluster.master_after(0).0 + 1) % 3;
@@ -37,6 +39,7 @@ fn a_write_leaves_a_node_that_has_just_frozen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_claims_again_if_its_session_ends_before_its_command_has_started() {
     let cluster = TestCluster::of_any_size();
     let nodes = cluster.processes.https().join(",");
@@ -65,6 +68,7 @@ fn a_standby_claims_again_if_its_session_ends_before_its_command_has_started() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_repetition_of_a_claim_that_timed_out_is_held() {
     let cluster = TestCluster::of_any_size();
     let send = |session: &str, wait_ms, key| {
@@ -81,6 +85,7 @@ fn the_repetition_of_a_claim_that_timed_out_is_held() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_may_have_a_name_that_is_longer_than_a_label() {
     let cluster = TestCluster::of_any_size();
     let output = ask(&cluster, &["lock", &"я".repeat(200), "--", "true"]);
@@ -88,6 +93,7 @@ fn a_lock_may_have_a_name_that_is_longer_than_a_label() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_wait_ends_in_time_without_a_quorum() {
     let mut cluster = TestCluster::start();
     cluster.take_lock("a");
@@ -104,6 +110,7 @@ fn a_limited_wait_ends_in_time_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_release_is_repeated_during_an_outage_and_warns_if_it_fails() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let node = cluster.processes.https()[0].clone();

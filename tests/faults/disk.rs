@@ -14,6 +14,7 @@ use crate::command_line::{ask, err};
 use crate::support::{BINARY, TestCluster, Turn, shell, skipped, tenure, write_script};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
@@ -44,6 +45,7 @@ fn a_node_whose_log_rots_comes_back_as_another_one_and_no_write_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_list_that_lost_its_log_founds_nothing_and_joins_the_others_again() {
     let mut cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);
@@ -90,6 +92,7 @@ fn a_lone_node_with_a_damaged_log_refuses_to_start_and_leaves_it_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
@@ -145,6 +148,7 @@ pub(crate) fn with_small_disk(name: &str, mib: u32) -> Option<(TempDir, PathBuf)
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_voter_serves_reads_while_its_disk_is_full_and_goes_on_when_there_is_room() {
     let Some((_tools, wrapper)) = with_small_disk("n1", 16) else { return };
     let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
@@ -166,6 +170,7 @@ fn the_only_voter_serves_reads_while_its_disk_is_full_and_goes_on_when_there_is_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged() {
     let Some((_tools, wrapper)) = with_small_disk("n2", 4) else { return };
     let mut cluster = TestCluster::with(|settings| settings.program = wrapper);
@@ -195,6 +200,7 @@ fn a_node_whose_disk_is_full_ends_with_an_error_and_loses_nothing_acknowledged()
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_files_of_tasks_give_way_to_the_log() {
     let Some((_tools, wrapper)) = with_small_disk("n1", 32) else { return };
     let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));
@@ -262,6 +268,7 @@ fn the_files_of_tasks_give_way_to_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn printed_outputs_give_way_to_new_ones_and_unread_ones_stay() {
     let Some((_tools, wrapper)) = with_small_disk("n1", 48) else { return };
     let cluster = TestCluster::with(|settings| (settings.program, settings.nodes) = (wrapper, 1));

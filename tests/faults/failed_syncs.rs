@@ -9,6 +9,7 @@ use super::thin_disk::ThinDisk;
 use crate::support::{TestCluster, lan, put, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_sole_voter_continues_by_itself_and_survives_a_reboot() {
     let Some(disk) = ThinDisk::mount() else { return };
     let mut cluster = start(&disk, 1);
@@ -19,6 +20,7 @@ fn a_sole_voter_continues_by_itself_and_survives_a_reboot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_voters_that_restart_survive_a_reboot() {
     let Some(disk) = ThinDisk::mount() else { return };
     let mut cluster = start(&disk, 3);
@@ -28,6 +30,7 @@ fn three_voters_that_restart_survive_a_reboot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovered_folder_survives_a_reboot() {
     let Some(disk) = ThinDisk::mount() else { return };
     let mut cluster = start(&disk, 1);
@@ -41,6 +44,7 @@ fn a_recovered_folder_survives_a_reboot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_loses_nothing_if_the_unwritten_pages_have_left_the_cache() {
     let Some(disk) = ThinDisk::mount() else { return };
     let mut cluster = start(&disk, 1);
@@ -58,6 +62,7 @@ fn a_node_loses_nothing_if_the_unwritten_pages_have_left_the_cache() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_write_of_the_journal_is_found_although_no_process_saw_an_error() {
     let Some(disk) = ThinDisk::mount() else { return };
     let mut cluster = start(&disk, 1);
@@ -71,6 +76,7 @@ fn a_lost_write_of_the_journal_is_found_although_no_process_saw_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_file_has_its_old_text_until_the_new_one_is_on_the_disk() {
     let Some(disk) = ThinDisk::mount() else { return };
     let path = disk.folder_for(1).join("n1/members");

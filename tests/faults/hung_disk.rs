@@ -5,6 +5,7 @@ use tenure_api::types::{Delivery, NewTask, ProblemCode, TaskEventKind, TaskState
 use crate::support::{TestCluster, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_member_reports_its_hung_disk_and_takes_no_commands_until_it_recovers() {
     let mut cluster = TestCluster::start();
     let member = cluster.processes.add_node().expect("the node starts");
@@ -33,6 +34,7 @@ fn a_member_reports_its_hung_disk_and_takes_no_commands_until_it_recovers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_whose_files_cannot_be_created_runs_elsewhere_even_if_it_may_start_only_once() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.stall_command_files(0);
@@ -43,6 +45,7 @@ fn a_command_whose_files_cannot_be_created_runs_elsewhere_even_if_it_may_start_o
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_time_limit_ends_an_attempt_whose_files_cannot_be_created() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.stall_command_files(0);

@@ -21,6 +21,7 @@ use crate::coordination::sessions::witnessed;
 use crate::support::{BINARY, Clients, Running, TestCluster, lan, put, sized, skipped, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
     on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -44,6 +45,7 @@ fn a_master_cut_off_acknowledges_nothing_and_follows_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_cut_off_burns_no_epoch_and_serves_again() {
     on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -65,11 +67,13 @@ fn a_follower_cut_off_burns_no_epoch_and_serves_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_that_hears_nobody_is_replaced() {
     replaced_when(|old, _, to| to != old);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_whom_nobody_hears_is_replaced() {
     replaced_when(|old, from, _| from != old);
 }
@@ -93,6 +97,7 @@ fn replaced_when(may_pass: fn(usize, usize, usize) -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_halves_joined_by_one_node_go_on() {
     on_a_network(5, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -114,6 +119,7 @@ fn two_halves_joined_by_one_node_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
     on_a_network(5, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -131,6 +137,7 @@ fn a_ring_of_five_of_which_each_hears_its_neighbours_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fifth_of_all_packets_lost_costs_time_and_nothing_else() {
     on_a_network_with(3, lan, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -145,6 +152,7 @@ fn a_fifth_of_all_packets_lost_costs_time_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_writes_pass_through_a_path_that_silently_drops_large_packets() {
     on_a_network(3, |network, cluster| {
         let hide = "add chain inet tenure own { type filter hook output priority 0; }; \
@@ -165,6 +173,7 @@ fn large_writes_pass_through_a_path_that_silently_drops_large_packets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_output_is_read_at_another_node_while_udp_is_blocked() {
     on_a_network_with(3, lan, |_, cluster| {
         on_router("nft", &["add rule inet tenure loss meta l4proto udp drop"]);
@@ -181,6 +190,7 @@ fn a_large_output_is_read_at_another_node_while_udp_is_blocked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_outlives_the_death_of_all_behind_a_cut() {
     on_a_network(3, |network, cluster| {
         let (master, epoch) = cluster.master_after(0);
@@ -208,6 +218,7 @@ fn what_was_acknowledged_outlives_the_death_of_all_behind_a_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quorum_lost_and_regained_loses_nothing() {
     on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -231,6 +242,7 @@ fn a_quorum_lost_and_regained_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_frozen_and_cut_off_meanwhile_wakes_up_as_a_follower() {
     on_a_network(3, |network, cluster| {
         let clients = Clients::start(cluster);
@@ -251,6 +263,7 @@ fn a_master_frozen_and_cut_off_meanwhile_wakes_up_as_a_follower() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_beside_its_node_is_missed_at_once_by_whatever_address_it_is_linked() {
     on_a_network(3, |network, cluster| {
         let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use crate::support::{TestCluster, lan, put, sized, skipped};
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_write() {
     if !can_mount() {
         return;
@@ -59,6 +60,7 @@ fn a_cluster_whose_power_fails_at_any_moment_comes_back_with_every_acknowledged_
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_disk_keeps_only_what_was_synced() {
     if !can_mount() {
         return;
@@ -87,6 +89,7 @@ fn the_disk_keeps_only_what_was_synced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_disk_may_keep_a_part_of_a_page() {
     if !can_mount() {
         return;

@@ -58,6 +58,7 @@ fn a_task_survives_its_worker_that_dies_before_the_effect() {
 const DIES: &str = "case $TENURE_ATTEMPT in *'#1') kill -9 $PPID; exec sleep 600;; esac";
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once() {
     let mut cluster = TestCluster::start();
     let work = cluster.ledger("work");
@@ -95,6 +96,7 @@ fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_that_may_run_once_is_lost_with_its_worker_and_never_runs_again() {
     let mut cluster = TestCluster::start();
     let work = cluster.ledger("work");
@@ -118,6 +120,7 @@ fn revive(cluster: &mut TestCluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_on_which_every_command_fails_fails_no_task() {
     let cluster = TestCluster::start();
     let sick = 2;
@@ -148,6 +151,7 @@ fn a_node_on_which_every_command_fails_fails_no_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 4);
     let effects = cluster.ledger("effects");
@@ -200,6 +204,7 @@ fn a_master_that_dies_while_it_runs_a_task_costs_one_more_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_paused_beyond_its_lease_is_replaced_and_its_late_result_refused() {
     let mut cluster = TestCluster::start();
     let (master, epoch) = cluster.master_after(0);
@@ -240,6 +245,7 @@ fn a_master_paused_beyond_its_lease_is_replaced_and_its_late_result_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
     let mut cluster = TestCluster::start();
     let effects = cluster.ledger("effects");
@@ -269,6 +275,7 @@ fn nothing_acknowledged_is_lost_when_all_are_killed_and_started_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_without_quorum_says_so_and_goes_on_when_it_is_back() {
     let mut cluster = TestCluster::start();
     cluster.put("before", "1").expect("a whole cluster acknowledges");

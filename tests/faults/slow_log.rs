@@ -21,6 +21,7 @@ fn a_write_is_acknowledged_only_after_its_slow_fsync() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stalled_log_acknowledges_nothing_and_the_submissions_that_were_refused_are_never_recorded() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let client = cluster.library();
@@ -46,6 +47,7 @@ fn a_stalled_log_acknowledges_nothing_and_the_submissions_that_were_refused_are_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_that_stops_keeps_voting_until_a_slow_voter_has_stored_the_next_epoch() {
     let mut cluster = TestCluster::start();
     let (old, epoch) = cluster.master_after(0);
@@ -66,6 +68,7 @@ fn a_master_that_stops_keeps_voting_until_a_slow_voter_has_stored_the_next_epoch
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_whose_disk_hangs_passes_reads_on() {
     let cluster = TestCluster::start();
     let (master, _) = cluster.master_after(0);

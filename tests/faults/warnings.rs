@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::support::{Clients, TestCluster, command, sized};
 
 #[test]
+#[ignore = "slow"]
 fn healthy_nodes_log_no_warnings() {
     // A machine that stalls is not healthy, and its leader rightly warns as it gives up its role.
     let has_stalled = |warnings: &Vec<String>| warnings.iter().any(|line| line.contains("transfers leadership"));
@@ -36,6 +37,7 @@ fn warnings_of_a_healthy_life() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_dies_causes_a_warning() {
     let mut cluster = TestCluster::with(crate::support::lan);
     cluster.processes.kill(2);

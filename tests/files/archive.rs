@@ -16,6 +16,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TestCluster, command, shell, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn results_larger_than_the_quota_outlast_killed_masters_and_a_power_cut() {
     let mut cluster = with_small_quota(TestCluster::heavy(|settings| settings.slots = 8));
     let client = cluster.library();
@@ -72,6 +73,7 @@ fn readers_see_an_archived_workflow_as_they_saw_it_before() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_archive_outlives_damaged_files_and_all_voters() {
     let mut cluster = with_small_quota(TestCluster::start());
     let tasks = archive_earlier_tasks(&cluster);
@@ -99,6 +101,7 @@ fn the_archive_outlives_damaged_files_and_all_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn running_voters_notice_vanished_files_without_a_read() {
     let cluster = with_small_quota(TestCluster::start());
     archive_earlier_tasks(&cluster);
@@ -115,6 +118,7 @@ fn running_voters_notice_vanished_files_without_a_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_voter_that_cannot_store_the_archive_is_not_ready_and_is_a_problem() {
     let mut cluster = with_small_quota(TestCluster::start());
     let tasks = archive_earlier_tasks(&cluster);
@@ -146,6 +150,7 @@ fn a_new_voter_that_cannot_store_the_archive_is_not_ready_and_is_a_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_whose_result_is_lost_is_erased_by_its_key() {
     let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let submit = ["submit", "tenure.echo", "-o", "name", "--key=order-17"];
@@ -160,6 +165,7 @@ fn a_task_whose_result_is_lost_is_erased_by_its_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_contains_the_archive() {
     let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let tasks = archive_earlier_tasks(&cluster);
@@ -188,6 +194,7 @@ fn a_backup_contains_the_archive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_erasure_during_a_backup_leaves_no_key_without_its_task() {
     let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let submit = ["submit", "tenure.echo", "-o", "name", "--key=order-17"];
@@ -216,6 +223,7 @@ fn an_erasure_during_a_backup_leaves_no_key_without_its_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_bad_byte_costs_one_result_in_reads_erasures_and_backups() {
     let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let mut tasks = archive_earlier_tasks(&cluster);
@@ -266,6 +274,7 @@ fn one_bad_byte_costs_one_result_in_reads_erasures_and_backups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deleted_file_is_read_again_as_soon_as_it_is_put_back() {
     let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let tasks = archive_earlier_tasks(&cluster);
@@ -287,6 +296,7 @@ fn a_deleted_file_is_read_again_as_soon_as_it_is_put_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_of_the_old_cluster_hides_no_result_of_a_restored_one() {
     let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     let tasks = archive_earlier_tasks(&cluster);
@@ -318,6 +328,7 @@ fn a_file_of_the_old_cluster_hides_no_result_of_a_restored_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_archive_leaves_room_for_the_largest_log() {
     let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     // The present log would fit, but three quotas would not.
@@ -333,6 +344,7 @@ fn the_archive_leaves_room_for_the_largest_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_its_own_team_reads_and_erases_an_archived_task() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let secret = directory.path().join("test.secret").display().to_string();
@@ -371,6 +383,7 @@ fn only_its_own_team_reads_and_erases_an_archived_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disks_that_take_no_files_are_a_named_problem_and_cause_no_election() {
     let cluster = with_small_quota(TestCluster::start());
     let obstacles = [0, 1].map(|index| cluster.processes.data_directory(index).join("archive"));

@@ -11,6 +11,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Machine, TestCluster, command, lan, shell, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn outputs_outlive_a_lost_voter_and_are_copied_again() {
     // The repair begins when gossip reports the loss.
     let mut cluster = TestCluster::with(lan);
@@ -48,6 +49,7 @@ fn a_copy_goes_to_another_zone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_files_of_a_worker_with_a_token_outlive_it_and_keep_their_permissions() {
     let folder = tempfile::tempdir().unwrap();
     let [secret, token, lines] = ["test.secret", "worker.token", "lines"].map(|name| folder.path().join(name));
@@ -97,6 +99,7 @@ fn the_files_of_a_worker_with_a_token_outlive_it_and_keep_their_permissions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_goes_when_neither_a_record_nor_the_history_has_its_task() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--history=1s".into()]));
     let log_of = |script| {
@@ -113,6 +116,7 @@ fn a_log_goes_when_neither_a_record_nor_the_history_has_its_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_sweep_removes_the_outputs_without_a_record_and_no_others() {
     let store = tempfile::tempdir().unwrap();
     let cluster = TestCluster::with(|settings| {

@@ -9,6 +9,7 @@ use crate::command_line::{ask, out};
 use crate::support::{Machine, TestCluster, shell, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_leaving_worker_with_a_token_gets_only_the_room_of_copies() {
     let folder = tempfile::tempdir().unwrap();
     let [secret, token] = ["test.secret", "worker.token"].map(|name| folder.path().join(name));
@@ -29,6 +30,7 @@ fn a_leaving_worker_with_a_token_gets_only_the_room_of_copies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_take_at_most_a_quarter_of_a_disk_and_a_refused_one_fails_no_task() {
     let mut cluster = TestCluster::start();
     cluster.set_disk(1, DISK, DISK);

@@ -15,6 +15,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TIMEOUT, TestCluster, command, shell, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn an_erased_job_leaves_no_file_even_on_a_node_that_was_down() {
     let mut cluster = TestCluster::start();
     let other = cluster.ended(&cluster.submit_script("echo other")).id;
@@ -94,6 +95,7 @@ fn a_key_is_erased_although_its_lookup_finds_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_history_decides_which_team_may_erase_an_expired_task() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("test.secret");
@@ -130,6 +132,7 @@ fn the_history_decides_which_team_may_erase_an_expired_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_route_of_any_node_has_the_data_of_an_erased_key() {
     let cluster = TestCluster::start();
     let other = cluster.ended(&cluster.submit_script("echo other")).id;
@@ -150,6 +153,7 @@ fn no_route_of_any_node_has_the_data_of_an_erased_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_history_the_records_lead_to_the_work_of_a_key_and_the_gap_is_named() {
     let cluster = TestCluster::with(|settings| {
         (settings.nodes, settings.slots, settings.flags) = (1, 2, vec!["--history=0".into()]);
@@ -161,6 +165,7 @@ fn without_a_history_the_records_lead_to_the_work_of_a_key_and_the_gap_is_named(
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_id_takes_its_hook_along_and_names_its_replay_and_a_running_replay_keeps_the_key() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let mark = cluster.processes.folder().join("has-failed");

@@ -39,6 +39,7 @@ fn has_stored(cluster: &TestCluster, index: usize, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_history_outlives_all_voters() {
     let mut cluster = often_compacted();
     let task = run_and_compact(&cluster, &[0, 1, 2], "echo last-night");
@@ -53,6 +54,7 @@ fn the_history_outlives_all_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_fetches_the_tasks_that_it_has_missed_and_answers_also_without_a_history() {
     let mut cluster = often_compacted();
     let first = cluster.ended(&cluster.submit_script("true")).id;

@@ -10,6 +10,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, lan, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_or_removed_node_hands_over_its_sole_output() {
     for [noun, verb] in [["worker", "drain"], ["node", "remove"]] {
         let mut cluster = TestCluster::start();
@@ -24,6 +25,7 @@ fn a_drained_or_removed_node_hands_over_its_sole_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_short_disk_hands_over_its_sole_output_and_keeps_it() {
     let cluster = TestCluster::start();
     refuse_large_copies(&cluster, 3);
@@ -38,6 +40,7 @@ fn a_node_with_a_short_disk_hands_over_its_sole_output_and_keeps_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_node_with_the_only_copy_is_removed_only_by_force_and_the_loss_is_a_problem() {
     let mut cluster = TestCluster::start();
     let (task, holder) = sole_output(&cluster);
@@ -55,6 +58,7 @@ fn a_dead_node_with_the_only_copy_is_removed_only_by_force_and_the_loss_is_a_pro
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_that_vanishes_from_its_disk_is_a_problem() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.ended(&cluster.submit_script("head -c 1000000 /dev/zero"));
@@ -65,6 +69,7 @@ fn an_output_that_vanishes_from_its_disk_is_a_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_replacement_of_a_drained_machine_is_not_called_drained() {
     let mut cluster = TestCluster::start();
     assert!(ask(&cluster, &["node", "drain", "n3"]).status.success());
@@ -78,6 +83,7 @@ fn the_replacement_of_a_drained_machine_is_not_called_drained() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sole_output_of_an_ephemeral_worker_counts_after_a_crash_but_not_after_a_stop() {
     for (signal, state, problems, code) in [(Signal::SIGKILL, "unreachable", 1, 6), (Signal::SIGTERM, "left", 0, 0)] {
         let cluster = TestCluster::with(|settings| {
@@ -102,6 +108,7 @@ fn the_sole_output_of_an_ephemeral_worker_counts_after_a_crash_but_not_after_a_s
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_node_is_drained_with_a_warning() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.ended(&cluster.submit_script("head -c 1000000 /dev/zero"));

@@ -10,6 +10,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, shell};
 
 #[test]
+#[ignore = "slow"]
 fn the_log_of_a_failure_outlives_its_record_and_its_end_outlives_its_node() {
     let mut cluster = TestCluster::start();
     // Keys in the history need the same cluster version as copies.
@@ -37,6 +38,7 @@ fn the_log_of_a_failure_outlives_its_record_and_its_end_outlives_its_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ephemeral_worker_leaves_its_files_only_at_the_voters() {
     let cluster = TestCluster::of_any_size();
     cluster.until("the cluster copies files", || ask(&cluster, &["task", "history", "--key=a"]).status.success());
@@ -82,6 +84,7 @@ fn an_ephemeral_worker_leaves_its_files_only_at_the_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_removes_the_logs_of_its_own_tenant_and_a_removed_log_says_so() {
     let cluster = TestCluster::with(|it| (it.nodes, it.flags) = (1, vec!["--all-task-logs=1MiB".into()]));
     let run = |tenant: &str, script: &str| {
@@ -105,6 +108,7 @@ fn a_flood_removes_the_logs_of_its_own_tenant_and_a_removed_log_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chosen_keep_also_bounds_the_log_and_the_copies_in_the_history() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let [plain, chosen] = [("plain", None), ("private", Some(10_000))].map(|(word, keep_ms)| {

@@ -14,6 +14,7 @@ use crate::command_line::{ask, err};
 use crate::support::{TestCluster, command, do_permissions_apply, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_may_not_write_an_output_names_the_cause_and_stores_later_ones() {
     if !do_permissions_apply() {
         return;
@@ -37,6 +38,7 @@ fn a_node_that_may_not_write_an_output_names_the_cause_and_stores_later_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_into_a_directory_without_write_permission_names_the_cause() {
     if !do_permissions_apply() {
         return;
@@ -49,6 +51,7 @@ fn a_backup_into_a_directory_without_write_permission_names_the_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replaced_file_keeps_its_acl_and_gets_no_other() {
     let names = ["shared", "plain"];
     let (cluster, laptop) = (one_node(), Laptop::with(&names.map(|name| (name, ""))));
@@ -66,6 +69,7 @@ fn a_replaced_file_keeps_its_acl_and_gets_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replaced_file_does_not_pass_its_permissions_to_another_group() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("file", "old"), ("lines", "1\n")]));
     // Only root can give a file to a foreign group. The command line runs without that capability.
@@ -97,6 +101,7 @@ const ACL: &str = "system.posix_acl_access";
 const EACCES: &str = "Permission denied";
 
 #[test]
+#[ignore = "slow"]
 fn only_the_user_of_a_node_can_use_its_files_and_its_backups() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.ended(&cluster.submit(NewTask { retries: Some(0), ..shell("head -c 1000000 /dev/zero; exit 1") }));

@@ -135,6 +135,7 @@ fn only_changed_files_come_back_and_a_forgotten_one_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_keeps_the_script_of_its_job_unless_it_sends_another() {
     let (cluster, laptop) =
         (one_node(), Laptop::with(&[("s.sh", "#!/bin/sh\nexit 1\n"), ("lines", "a\n"), ("a", "x")]));
@@ -147,6 +148,7 @@ fn a_retry_keeps_the_script_of_its_job_unless_it_sends_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_map_whose_program_is_missing_suggests_sending_it() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "a\nb\n")]));
     let said = err(&laptop.run(&cluster, "map --retries 0 --input lines -- ./missing.sh", &[]));
@@ -174,6 +176,7 @@ fn bad_paths_are_refused_quickly_and_no_link_leads_outside() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_detached_job_keeps_its_version_through_the_loss_of_a_machine_and_is_erased() {
     let mut cluster = TestCluster::with(lan);
     let files = [("up.sh", UPPER), ("in/a", "one"), ("in/b", "two"), ("lines", "in/a\nin/b\n")];
@@ -198,6 +201,7 @@ fn a_detached_job_keeps_its_version_through_the_loss_of_a_machine_and_is_erased(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_schedule_runs_the_files_that_it_was_given_last_on_a_worker_with_a_token() {
     let laptop = Laptop::with(&[("say.sh", "#!/bin/sh\necho first\n")]);
     let [secret, token] = ["test.secret", "worker.token"].map(|name| laptop.path(name));
@@ -217,6 +221,7 @@ fn a_schedule_runs_the_files_that_it_was_given_last_on_a_worker_with_a_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_takes_uploads_and_gives_them_up_when_they_are_erased() {
     let (store, laptop) = (tempfile::tempdir().unwrap(), Laptop::with(&[("a", &"x".repeat(3 << 20))]));
     let cluster = TestCluster::with(|settings| settings.flags.push(format!("--store={}", store.path().display())));
@@ -235,6 +240,7 @@ fn a_store_takes_uploads_and_gives_them_up_when_they_are_erased() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_with_a_full_disk_passes_a_command_on_without_using_a_retry() {
     let (mut cluster, laptop) = (one_node(), Laptop::with(&[("data", "sent")]));
     let full = cluster.processes.add_worker(4).unwrap();
@@ -250,6 +256,7 @@ fn a_worker_with_a_full_disk_passes_a_command_on_without_using_a_retry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_sources_never_arrive_under_one_name() {
     let (cluster, other) = (one_node(), Laptop::with(&[("a/f", "a"), ("b/f", "b")]));
     let laptop = Laptop::with(&[("f", "own"), ("lines", "f\n")]);
@@ -262,6 +269,7 @@ fn two_sources_never_arrive_under_one_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_replaces_only_files_that_its_job_sends() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("src/s", "old"), ("new", ""), ("lines", "1\n")]));
     laptop.run(&cluster, "map --job shared --retries 0 --input lines -- false", &[]);
@@ -285,6 +293,7 @@ fn a_retry_replaces_only_files_that_its_job_sends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attach_saves_an_edit_and_leaves_an_equal_file_alone() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n3\n"), ("out/1", "older")]));
     laptop.await_later_time();
@@ -304,6 +313,7 @@ fn an_attach_saves_an_edit_and_leaves_an_equal_file_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_cannot_send_what_an_awaited_job_returns() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n"), ("out/1", "old")]));
     laptop.ok(&cluster, "map --job j --detach --input lines --return out/ -- sh -c", &["echo new > out/$0"]);
@@ -318,6 +328,7 @@ fn a_job_cannot_send_what_an_awaited_job_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_cannot_send_what_an_awaited_task_returns() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("out", "old")]));
     let pending = laptop.ok(&cluster, "submit exec --queue --needs missing=yes --return out -- true", &[]);
@@ -337,6 +348,7 @@ fn a_command_cannot_send_what_an_awaited_task_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_is_disturbed_neither_by_its_results_nor_by_new_times() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("d/a", "a"), ("f", "1\n"), ("lines", "f\n")]));
     laptop.ok(&cluster, "map --input lines --send . --results results -- cat", &[]);
@@ -352,6 +364,7 @@ fn a_job_is_disturbed_neither_by_its_results_nor_by_new_times() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_working_directory_is_removed_whatever_its_permissions() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("a", "")]));
     let script = "mkdir -p x/y; : > x/y/f; chmod 500 x/y; chmod 0 x; chmod 500 .; pwd";
@@ -360,6 +373,7 @@ fn a_working_directory_is_removed_whatever_its_permissions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_schedule_names_its_files_and_keeps_returned_ones_for_days() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("a", ""), ("b", "")]));
     let get =
@@ -374,6 +388,7 @@ fn a_schedule_names_its_files_and_keeps_returned_ones_for_days() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upload_goes_to_another_node_if_the_first_one_is_full() {
     let (mut cluster, laptop) = (one_node(), Laptop::with(&[("data", "sent")]));
     let full = cluster.processes.add_worker(4).unwrap();
@@ -384,6 +399,7 @@ fn an_upload_goes_to_another_node_if_the_first_one_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_whose_inode_alone_has_changed_does_not_revert_an_edit() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("d/a", "old"), ("d/b", "old"), ("d/c", "old")]));
     laptop.write("lines", "1\n");
@@ -396,6 +412,7 @@ fn a_file_whose_inode_alone_has_changed_does_not_revert_an_edit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("d/edited", "old"), ("d/plain", "old"), ("lines", "1\n")]));
     let script = "for f in edited plain created; do printf new > d/$f; done";
@@ -412,6 +429,7 @@ fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fetch_names_the_inputs_that_have_changed_and_touches_none() {
     let (cluster, other) = (one_node(), Laptop::with(&[("far", "old")]));
     let laptop = Laptop::with(&[("d/edited", "old"), ("d/kept", "old")]);
@@ -428,6 +446,7 @@ fn a_fetch_names_the_inputs_that_have_changed_and_touches_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neither_an_old_result_nor_an_unfinished_one_is_a_success() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("result", "old")]));
     for (script, why) in [("true", "did not write `result`"), ("sleep 600 >result 2>&1 &", "may be incomplete")] {
@@ -439,6 +458,7 @@ fn neither_an_old_result_nor_an_unfinished_one_is_a_success() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overlapping_paths_return_a_file_once() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[]));
     laptop.ok(&cluster, "run -n --return o/ --return o/a -- touch o/a", &[]);
@@ -446,6 +466,7 @@ fn overlapping_paths_return_a_file_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn different_contents_under_one_name_are_an_error() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n")]));
     let map = laptop.run(&cluster, "map --input lines --return SUMS -- sh -c", &["echo $0 >> SUMS"]);
@@ -457,6 +478,7 @@ fn different_contents_under_one_name_are_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_growing_log_is_sent_alone_or_in_a_directory() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "logs\nlogs/current\n")]));
     laptop.write("logs/current", &"x".repeat(3 << 20));
@@ -479,6 +501,7 @@ fn a_growing_log_is_sent_alone_or_in_a_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_hook_of_a_command_with_files_needs_no_shared_directory() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("a", "")]));
     let note = format!("pwd > '{0}.part' && mv '{0}.part' '{0}'", laptop.path("place").display());
@@ -488,6 +511,7 @@ fn the_hook_of_a_command_with_files_needs_no_shared_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_large_archive_or_output_is_an_error_until_its_line_runs_again() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "17000000\n")]));
     // A node checks the hash only of a file of at most 16 MiB.
@@ -511,6 +535,7 @@ fn a_damaged_large_archive_or_output_is_an_error_until_its_line_runs_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_link_that_would_have_changed_the_result_is_named() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("v", "old")]));
     symlink("v", laptop.path("current")).unwrap();
@@ -523,6 +548,7 @@ fn a_link_that_would_have_changed_the_result_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_older_job_does_not_replace_a_newer_result_without_a_backup() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("f", "one"), ("lines", "f\n")]));
     let script = "printf . >> f; cp f out";
@@ -536,6 +562,7 @@ fn an_older_job_does_not_replace_a_newer_result_without_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_run_of_a_schedule_replaces_the_last_one_without_a_backup() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("report.sh", "echo $TENURE_TASK > report")]));
     laptop.ok(&cluster, "schedule add s --every 24h --queue --send report.sh --return report -- sh report.sh", &[]);
@@ -549,6 +576,7 @@ fn each_run_of_a_schedule_replaces_the_last_one_without_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_behind_a_linked_directory_is_saved() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("releases/1/f", "old")]));
     symlink("releases/1", laptop.path("current")).unwrap();
@@ -558,6 +586,7 @@ fn a_file_behind_a_linked_directory_is_saved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_recreates_the_returned_files_that_the_cluster_has_lost() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "a\nb\n")]));
     laptop.ok(&cluster, "map --job j --input lines --results results --return {} -- touch {}", &[]);

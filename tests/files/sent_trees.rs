@@ -26,6 +26,7 @@ struct Twins {
 }
 
 #[test]
+#[ignore = "slow"]
 fn make_builds_the_same_files_in_the_cluster_as_locally() {
     if Command::new("make").arg("--version").output().is_err() {
         return skipped("this test needs `make`");

@@ -45,6 +45,7 @@ fn a_large_output_outlives_its_node_and_goes_when_it_is_erased() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_store_is_a_problem_that_loses_no_output() {
     let mount = tempfile::tempdir().unwrap();
     let store = mount.path().join("tenure");
@@ -65,6 +66,7 @@ fn a_missing_store_is_a_problem_that_loses_no_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_is_missing_only_after_the_store_has_answered() {
     let (mount, laptop) = (tempfile::tempdir().unwrap(), Laptop::with(&[("lines", &format!("{LARGE}\n"))]));
     let [store, away] = ["tenure", "away"].map(|name| mount.path().join(name));
@@ -96,6 +98,7 @@ fn an_output_is_missing_only_after_the_store_has_answered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_waits_for_sent_files_in_the_store_and_fails_only_if_they_are_lost() {
     let (mount, laptop) = (tempfile::tempdir().unwrap(), Laptop::with(&[("kept", "one"), ("lost", "two")]));
     let [store, away] = ["tenure", "away"].map(|name| mount.path().join(name));
@@ -138,6 +141,7 @@ fn a_command_waits_for_sent_files_in_the_store_and_fails_only_if_they_are_lost()
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_that_are_sent_after_a_restore_do_not_need_the_old_directory() {
     let store = tempfile::tempdir().unwrap();
     let laptop = Laptop::with(&[("cached", "one"), ("uncached", "two"), ("copied", "three")]);

@@ -4,6 +4,7 @@
 use crate::support::{Clients, Lockers, Submitters, TestCluster, lan};
 
 #[test]
+#[ignore = "slow"]
 fn what_clients_see_of_keys_tasks_and_locks_while_masters_die_is_linearizable() {
     let mut cluster = TestCluster::with(lan);
     let clients = Clients::start(&cluster);

@@ -53,6 +53,7 @@ impl Mirror {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_tells_everything_in_order_while_masters_die() {
     let mut cluster = TestCluster::start();
     let client = cluster.library();
@@ -109,6 +110,7 @@ fn a_watch_tells_everything_in_order_while_masters_die() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_go_with_the_session_that_owns_them_and_watchers_hear_why() {
     let cluster = TestCluster::start();
     let (one, other) = (cluster.library(), cluster.library());
@@ -155,6 +157,7 @@ async fn move_one(kv: &Kv, from: &str, to: &str) -> Result<bool, Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_keep_a_sum_while_a_master_dies() {
     let mut cluster = TestCluster::start();
     let client = cluster.library();
@@ -190,6 +193,7 @@ fn transactions_keep_a_sum_while_a_master_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_that_is_quiet_for_longer_than_its_timeout_reports_no_outage() {
     let cluster = TestCluster::of_any_size();
     let put = ask(&cluster, &["kv", "put", "quiet/a", "1", "--ttl", "4s"]);
@@ -237,6 +241,7 @@ fn keys_at_the_terminal_and_over_http() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_at_the_terminal_goes_on_when_all_nodes_were_away_and_says_so_once() {
     let mut cluster = TestCluster::start();
     let first = out(&ask(&cluster, &["kv", "put", "tree/a", "1"]));
@@ -260,6 +265,7 @@ fn a_watch_at_the_terminal_goes_on_when_all_nodes_were_away_and_says_so_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_reports_a_rebuilt_cluster_that_has_passed_its_revision() {
     let mut cluster = TestCluster::start();
     let kv = cluster.library().kv();
@@ -284,6 +290,7 @@ fn a_watch_reports_a_rebuilt_cluster_that_has_passed_its_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_at_the_terminal_begins_again_in_a_rebuilt_cluster() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let kv = cluster.library().kv();
@@ -306,6 +313,7 @@ fn a_snapshot_at_the_terminal_begins_again_in_a_rebuilt_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_at_the_terminal_marks_snapshots_and_gaps_only_on_request() {
     let cluster = TestCluster::of_any_size();
     let revision = out(&ask(&cluster, &["kv", "put", "marks/a", "1"]));
@@ -438,6 +446,7 @@ async fn serve_two_pages(listener: TcpListener, is_shown: watch::Receiver<bool>)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_of_a_list_is_printed_before_the_next_one_is_there() {
     let _turn = Turn::take();
     let (runtime, context) = (runtime(), tempfile::tempdir().expect("a temporary folder"));

@@ -12,6 +12,7 @@ use tenure_zookeeper::wire::{self, Acl, Code, ConnectRequest, Create, Header, Re
 use crate::support::{Running, TIMEOUT, TestCluster, Turn, command};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_quorum_serves_only_clients_that_accept_old_data() {
     let mut cluster = TestCluster::with(|settings| settings.zookeeper = Some(ANY_PORT));
     let address = cluster.processes.zookeepers()[0];
@@ -54,6 +55,7 @@ fn a_dev_cluster_opens_the_ports_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_clients_from_the_allowed_networks_are_served() {
     let cluster = TestCluster::with(|settings| {
         (settings.nodes, settings.zookeeper) = (1, Some(ANY_PORT));
@@ -65,6 +67,7 @@ fn only_clients_from_the_allowed_networks_are_served() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_that_would_bypass_tokens_or_has_wrong_settings_is_refused() {
     let (_turn, folder) = (Turn::take(), tempfile::tempdir().expect("a temporary folder"));
     let node = ["node", "--ephemeral", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"];

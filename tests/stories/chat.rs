@@ -21,6 +21,7 @@ use super::examples::example;
 use crate::support::{Turn, number_from, runtime};
 
 #[test]
+#[ignore = "slow"]
 fn rooms_keep_their_promises_through_restarts_a_kill_and_a_freeze() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary directory");

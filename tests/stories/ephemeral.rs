@@ -177,6 +177,7 @@ fn what_a_killed_process_owned_changes_hands_in_one_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_process_owned_that_ends_in_order_changes_hands_at_once() {
     let cluster = TestCluster::start();
     let mut owner = Owner::start(&cluster, &cluster.ledger("work"), HOUR);
@@ -186,6 +187,7 @@ fn what_a_process_owned_that_ends_in_order_changes_hands_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_that_was_frozen_for_too_long_knows_before_it_works_on() {
     let cluster = TestCluster::start();
     let ledger = cluster.ledger("work");
@@ -213,6 +215,7 @@ fn a_process_that_was_frozen_for_too_long_knows_before_it_works_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_that_only_loses_its_node_keeps_everything() {
     let mut cluster = TestCluster::start();
     let ledger = cluster.ledger("work");

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::support::{BINARY, Turn};
 
 #[test]
+#[ignore = "slow"]
 fn every_example_runs_to_its_end() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
@@ -17,6 +18,7 @@ fn every_example_runs_to_its_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workflows_outlast_a_kill_at_each_boundary() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");

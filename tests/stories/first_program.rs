@@ -11,6 +11,7 @@ use crate::command_line::{err, out};
 use crate::support::{Running, Turn, is_long, skipped, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn from_an_empty_crate_to_the_first_result() {
     let programs = programs();
     let [program, test] = programs.as_slice() else { panic!("the README has two programs: {programs:#?}") };

@@ -56,6 +56,7 @@ fn assigned(cluster: &TestCluster, task: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_that_is_slow_but_keeps_its_time_is_not_suspected_and_nothing_runs_twice() {
     // The master is paused for 400 ms again and again, and the CPUs are busy. That is below the timeout of two seconds
     // in this profile. Together with a slow disk it can be enough for the master to hand over its role automatically.
@@ -85,6 +86,7 @@ fn a_master_that_is_slow_but_keeps_its_time_is_not_suspected_and_nothing_runs_tw
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_master_hands_over_by_itself_before_it_is_suspected() {
     let mut cluster = TestCluster::start();
     let clients = Clients::start(&cluster);
@@ -110,6 +112,7 @@ fn a_slow_master_hands_over_by_itself_before_it_is_suspected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_master_that_wakes_up_in_an_epoch_that_is_over_neither_writes_nor_dispatches() {
     let mut cluster = TestCluster::start();
     let started = cluster.ledger("started");

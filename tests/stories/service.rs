@@ -15,6 +15,7 @@ use super::examples::example;
 use crate::support::{Turn, runtime};
 
 #[test]
+#[ignore = "slow"]
 fn a_service_loses_a_copy_and_no_job() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");

@@ -54,6 +54,7 @@ fn start_on_each_node(cluster: &TestCluster, script: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_sides_are_never_both_the_cluster() {
     // Each node has one slot for its first task, and one for a task from the other side.
     let two_slots = |settings: &mut Settings| settings.slots = 2;

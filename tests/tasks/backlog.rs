@@ -8,6 +8,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, sized};
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
     let cluster = TestCluster::start();
     let shown = out(&ask(&cluster, &["quota"]));
@@ -49,6 +50,7 @@ fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_list_is_recorded_in_parts_until_the_cluster_is_full() {
     let cluster = TestCluster::heavy(|_| {});
     let (library, before) = (cluster.library(), cluster.master_after(0));

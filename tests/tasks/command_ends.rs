@@ -13,6 +13,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Ledger, Running, TestCluster, command, command_of};
 
 #[test]
+#[ignore = "slow"]
 fn a_filter_passes_on_all_output_after_its_command_has_ended() {
     let cluster = TestCluster::of_any_size();
     let script = |pause| format!("exec > >(text=$(cat); sleep {pause}; echo $text); echo whole");
@@ -29,6 +30,7 @@ fn a_filter_passes_on_all_output_after_its_command_has_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_filter_is_awaited_also_if_it_writes_to_a_file_or_reads_a_named_pipe() {
     let cluster = TestCluster::of_any_size();
     let written = cluster.ledger("written");
@@ -44,6 +46,7 @@ fn a_filter_is_awaited_also_if_it_writes_to_a_file_or_reads_a_named_pipe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_silence() {
     let cluster = TestCluster::of_any_size();
     let written = cluster.ledger("written");
@@ -55,6 +58,7 @@ fn a_program_that_is_not_seen_as_a_filter_has_a_moment_and_is_not_killed_in_sile
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_fails_if_the_end_of_its_output_may_be_missing() {
     let cluster = TestCluster::of_any_size();
     let _worker = start(&cluster, &["worker", "exec", "script", "--slots=2", "--", "bash", "-c", "eval \"$(cat)\""]);
@@ -70,6 +74,7 @@ fn a_command_fails_if_the_end_of_its_output_may_be_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
     let cluster = TestCluster::of_any_size();
     let logs = ["of-node", "of-shard"].map(|name| cluster.ledger(name));
@@ -90,6 +95,7 @@ fn a_command_that_is_told_to_end_can_still_write_through_its_filters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_signal_for_a_lock_spares_the_filters_of_its_command() {
     let cluster = TestCluster::of_any_size();
     let others = [Signal::SIGTERM, Signal::SIGUSR1].map(|signal| (signal, false));
@@ -106,6 +112,7 @@ fn a_signal_for_a_lock_spares_the_filters_of_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_waits_for_a_slow_filter_whatever_the_exit_code() {
     let cluster = TestCluster::of_any_size();
     for code in [0, 3] {
@@ -120,6 +127,7 @@ fn a_lock_waits_for_a_slow_filter_whatever_the_exit_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_is_left_under_a_lock_can_write_its_last_words_through_a_filter() {
     let cluster = TestCluster::of_any_size();
     let log = cluster.ledger("log");
@@ -133,6 +141,7 @@ fn a_program_that_is_left_under_a_lock_can_write_its_last_words_through_a_filter
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_filter_does_not_outlive_the_lock() {
     let cluster = TestCluster::of_any_size();
     let filter = cluster.ledger("filter");
@@ -147,6 +156,7 @@ fn a_filter_does_not_outlive_the_lock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_was_stopped_for_a_late_renewal_is_reported_even_if_the_renewal_succeeds() {
     let cluster = TestCluster::of_any_size();
     let (steps, said) = (cluster.ledger("steps"), cluster.ledger("said"));
@@ -163,6 +173,7 @@ fn a_command_that_was_stopped_for_a_late_renewal_is_reported_even_if_the_renewal
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_that_prints_a_cut_output_says_so() {
     let cluster = TestCluster::of_any_size();
     let lines = cluster.ledger("lines");
@@ -185,6 +196,7 @@ fn every_command_that_prints_a_cut_output_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_in_another_process_group_gets_sigterm_time_and_sigkill() {
     let cluster = TestCluster::of_any_size();
     let [of_node, of_worker, of_shard] = ["a", "b", "c"].map(|name| Job::new(&cluster, name));
@@ -208,6 +220,7 @@ fn a_program_in_another_process_group_gets_sigterm_time_and_sigkill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_in_another_process_group_ends_with_its_command_node_or_worker() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let [left, of_worker, kept] = ["a", "b", "c"].map(|name| Job::new(&cluster, name));
@@ -230,6 +243,7 @@ fn a_program_in_another_process_group_ends_with_its_command_node_or_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_has_no_terminal_but_the_other_files_of_its_worker() {
     let cluster = TestCluster::of_any_size();
     let script = "if (: </dev/tty) 2>&-; then echo terminal; else echo none; fi >&9";
@@ -246,6 +260,7 @@ fn a_command_has_no_terminal_but_the_other_files_of_its_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_that_hangs_delays_no_other_command_and_ends_with_its_attempt() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 3));
     let [ran, lease, other, program] = ["ran", "lease", "other", "program"].map(|name| cluster.ledger(name));

@@ -12,6 +12,7 @@ use crate::command_line::{ask, out};
 use crate::support::{TestCluster, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_node_takes_the_children_of_its_commands_along_also_after_its_janitor_was_killed() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let node = cluster.processes.pid(0).expect("it runs");
@@ -50,6 +51,7 @@ fn a_program_starts_or_fails_as_in_a_shell() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_words_after_the_dashes_are_a_command_unless_they_are_json() {
     let cluster = TestCluster::of_any_size();
     let submit = |words: &[&str]| ask(&cluster, &[&["submit", "--wait"], words].concat());

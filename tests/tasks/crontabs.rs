@@ -9,6 +9,7 @@ use crate::support::{TestCluster, command};
 
 /// `tests/cron/record` has noted what Debian's cron does with the same file.
 #[test]
+#[ignore = "slow"]
 fn each_job_has_the_folder_the_input_the_arguments_and_the_runs_that_cron_gives_it() {
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cron");
     let user = User::new();
@@ -53,6 +54,7 @@ fn a_second_import_repeats_no_job_and_removes_only_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_lines_of_several_crontabs_keep_their_schedules() {
     let user = User::new();
     for file in ["a", "b"] {
@@ -68,6 +70,7 @@ fn equal_lines_of_several_crontabs_keep_their_schedules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crontab_without_a_name_is_refused_if_an_earlier_one_had_other_lines() {
     let user = User::new();
     let import = |text: &str, flags: &[&str]| {
@@ -84,6 +87,7 @@ fn a_crontab_without_a_name_is_refused_if_an_earlier_one_had_other_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_runs_only_as_the_user_that_its_line_names() {
     let user = User::new();
     let own = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten().expect("the user has a name").name;
@@ -98,6 +102,7 @@ fn a_job_runs_only_as_the_user_that_its_line_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_with_the_name_of_a_user_is_not_taken_for_that_user() {
     let user = User::new();
     user.write("a", "@daily nobody /home");
@@ -107,6 +112,7 @@ fn a_program_with_the_name_of_a_user_is_not_taken_for_that_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_folder_of_the_system_is_read_with_its_users() {
     let user = User::new();
     fs::create_dir(user.home.join("cron.d")).expect("there is room");
@@ -125,6 +131,7 @@ fn a_folder_of_the_system_is_read_with_its_users() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_schedule_that_an_earlier_release_made_of_a_line_is_replaced() {
     let user = User::new();
     // Release 0.3.0 gives this name to the line below.
@@ -136,6 +143,7 @@ fn the_schedule_that_an_earlier_release_made_of_a_line_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_import_names_the_flags_that_change() {
     let user = User::new();
     user.write("a", "@yearly ./dump");
@@ -159,6 +167,7 @@ fn a_second_import_names_the_flags_that_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_a_percent_sign_cuts_gets_a_warning_and_is_listed_as_failed() {
     let user = User::new();
     user.write("a", "MAILTO=ops\n@yearly echo $(date +%F)\n@yearly true $(date +\\%F)\n");

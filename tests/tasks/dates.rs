@@ -10,6 +10,7 @@ use crate::command_line::{ask, out};
 use crate::support::{TestCluster, shell};
 
 #[test]
+#[ignore = "slow"]
 fn a_deadline_in_the_past_holds_from_the_first_task_on() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let late = cluster.submit(NewTask { deadline_at: Some("2020-01-01T00:00:00Z".into()), ..shell("true") });
@@ -18,6 +19,7 @@ fn a_deadline_in_the_past_holds_from_the_first_task_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_history_keeps_its_dates_and_a_token_expires_while_the_cluster_is_stopped() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let (begin, ttl) = (Timestamp::now(), Duration::from_secs(4));

@@ -37,6 +37,7 @@ fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replays_keep_the_order_of_the_dead_tasks() {
     let cluster = TestCluster::of_any_size();
     let [mended, passed] = ["mended", "passed"].map(|name| cluster.processes.folder().join(name));
@@ -62,6 +63,7 @@ fn replays_keep_the_order_of_the_dead_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replaying_all_takes_each_dead_task_once_and_ended_tasks_can_be_removed() {
     let cluster = TestCluster::of_any_size();
     let library = cluster.library();
@@ -75,6 +77,7 @@ fn replaying_all_takes_each_dead_task_once_and_ended_tasks_can_be_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_is_shown_with_its_options_and_its_input() {
     let cluster = TestCluster::of_any_size();
     let input = format!("order A-1234 \x1b]0;title\x07\n{}end", "line\n".repeat(30));

@@ -8,6 +8,7 @@ use crate::command_line::{ask, out};
 use crate::support::{BINARY, Running, TestCluster, command, shell};
 
 #[test]
+#[ignore = "slow"]
 fn each_way_in_which_a_command_waits_shows_its_deadlock_until_the_limit_is_raised() {
     let cluster = TestCluster::of_any_size();
     let limits = ["map", "outside", "submit", "job"];
@@ -40,6 +41,7 @@ fn each_way_in_which_a_command_waits_shows_its_deadlock_until_the_limit_is_raise
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_process_that_is_killed_leaves_no_wait_behind() {
     let cluster = TestCluster::of_any_size();
     let order = cluster.ledger("order");

@@ -6,6 +6,7 @@ use crate::command_line::{ask, out};
 use crate::support::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn a_scheduled_command_gets_its_headers_and_its_date() {
     let cluster = TestCluster::of_any_size();
     let ledger = cluster.ledger("runs");

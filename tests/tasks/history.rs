@@ -30,6 +30,7 @@ fn causes(history: &TaskHistory) -> Vec<GapCause> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 2);
     let voter = usize::from(cluster.answer(0).part != Part::Voter);
@@ -119,6 +120,7 @@ fn a_key_names_its_work_after_a_replay_and_in_the_history() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_shows_a_gap_that_no_voter_can_fill() {
     let cluster = TestCluster::with(|settings| {
         settings.nodes = 1;

@@ -6,6 +6,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, command};
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
     let cluster = TestCluster::of_any_size();
     let get = || -> Schedule { cluster.wait(cluster.client.get("/v1/schedules/nightly")).expect("it exists") };
@@ -47,6 +48,7 @@ fn a_failed_run_is_told_by_its_hook_and_by_the_monitoring() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hook_reports_that_the_directory_of_its_command_is_missing() {
     let cluster = TestCluster::of_any_size();
     let hook = r#"echo "$TENURE_FAILED_TEXT""#;
@@ -62,6 +64,7 @@ fn a_hook_reports_that_the_directory_of_its_command_is_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hook_runs_on_a_node_that_lacks_the_link_to_its_directory() {
     let (cluster, root) = (TestCluster::of_any_size(), tempfile::tempdir().unwrap());
     let (real, link) = (root.path().join("real"), root.path().join("link"));

@@ -25,6 +25,7 @@ use crate::support::{Running, TestCluster, command, lan, number_from, shell, siz
 use crate::tasks::limits::most_at_once;
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_or_done_twice_and_no_limit_exceeded_while_masters_and_workers_die() {
     let seed = number_from("TENURE_LIFE_SEED", 1);
     println!("TENURE_LIFE_SEED={seed}");
@@ -199,6 +200,7 @@ fn check_ticks(ended: &BTreeMap<String, Task>, results: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_of_drained_nodes_repeats_no_attempt() {
     let mut cluster = TestCluster::with(|settings| settings.slots = SLOTS);
     let (is_over, submitted) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));

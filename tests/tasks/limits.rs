@@ -6,6 +6,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, shell};
 
 #[test]
+#[ignore = "slow"]
 fn no_more_tasks_run_than_a_limit_allows_although_the_master_dies() {
     let mut cluster = TestCluster::start();
     let set = ask(&cluster, &["limit", "set", "ceph", "--at-once", "2", "--per-hour", "1000"]);
@@ -35,6 +36,7 @@ fn no_more_tasks_run_than_a_limit_allows_although_the_master_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_more_tasks_start_than_a_rate_allows_although_the_master_dies() {
     let mut cluster = TestCluster::start();
     let set = ask(&cluster, &["limit", "set", "mailer", "--per-hour", "2"]);

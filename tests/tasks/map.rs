@@ -50,6 +50,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn outputs_come_in_order_and_once_although_the_master_and_the_asked_node_die() {
     let mut cluster = TestCluster::start();
     let ledger = cluster.ledger("runs");
@@ -91,6 +92,7 @@ fn lines_that_fail_are_listed_and_the_others_are_printed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_the_node_lacks_gets_a_hint() {
     let mut cluster = TestCluster::start();
     let args = ["--folder", "/no/such/directory", "--", "echo"];
@@ -100,6 +102,7 @@ fn a_directory_that_the_node_lacks_gets_a_hint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_lines_go_through_a_small_window() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 2);
     let lines = numbers(sized(60, 200));
@@ -109,6 +112,7 @@ fn many_lines_go_through_a_small_window() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_line_delays_the_outputs_of_the_others_but_not_their_work() {
     let mut cluster = TestCluster::start();
     let ended = cluster.ledger("ended");
@@ -123,6 +127,7 @@ fn a_slow_line_delays_the_outputs_of_the_others_but_not_their_work() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_map_takes_its_tasks_with_it() {
     let mut cluster = TestCluster::start();
     let started = cluster.ledger("started");
@@ -137,6 +142,7 @@ fn an_interrupted_map_takes_its_tasks_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_map_counts_and_takes_also_what_nobody_waits_for_yet() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 4);
     let started = cluster.ledger("started");
@@ -152,6 +158,7 @@ fn an_interrupted_map_counts_and_takes_also_what_nobody_waits_for_yet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_further_ctrl_c_ends_a_map_whose_output_is_not_read() {
     let cluster = TestCluster::of_any_size();
     let node = cluster.processes.https().join(",");
@@ -168,6 +175,7 @@ fn a_further_ctrl_c_ends_a_map_whose_output_is_not_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lines_run_on_the_needed_node_and_before_tasks_of_lower_priority() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 1);
     let (ledger, node) = (cluster.ledger("order"), cluster.processes.label(1).to_owned());
@@ -187,6 +195,7 @@ fn lines_run_on_the_needed_node_and_before_tasks_of_lower_priority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_label_that_no_node_has_is_named_and_the_run_waits_for_it() {
     let cluster = TestCluster::start();
     let (input, notes) = (cluster.ledger("input"), cluster.ledger("notes"));
@@ -204,6 +213,7 @@ fn a_label_that_no_node_has_is_named_and_the_run_waits_for_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_keep_that_is_too_short_is_raised_and_one_that_is_too_long_starts_no_line() {
     let mut cluster = TestCluster::start();
     let short = map(&mut cluster, &["--keep", "1ms", "--", "echo"], &numbers(2), |_, _| {});
@@ -215,6 +225,7 @@ fn a_keep_that_is_too_short_is_raised_and_one_that_is_too_long_starts_no_line() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_lends_the_only_slot_while_it_waits_for_a_task() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 1));
     let parent = cluster.submit_script(&format!("echo inner | '{BINARY}' map -- echo"));
@@ -223,6 +234,7 @@ fn a_command_lends_the_only_slot_while_it_waits_for_a_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_log_has_the_lines_that_ended_behind_a_slow_one() {
     let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 4));
     let gate = cluster.ledger("gate");

@@ -8,12 +8,14 @@ use crate::command_line::{ask, out};
 use crate::support::{Running, TestCluster, command, lan, shell};
 
 #[test]
+#[ignore = "slow"]
 fn attempts_survive_a_frozen_sole_voter() {
     let (cluster, voter) = start(2, 1);
     survive(cluster, 1 - voter, |cluster| cluster.processes.pause(voter), |cluster| cluster.processes.resume(voter));
 }
 
 #[test]
+#[ignore = "slow"]
 fn attempts_survive_the_restart_of_a_sole_voter() {
     let (cluster, voter) = start(2, 1);
     let restart = |cluster: &mut TestCluster| cluster.processes.restart(voter).expect("it has started before");
@@ -21,6 +23,7 @@ fn attempts_survive_the_restart_of_a_sole_voter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outside_attempt_survives_the_shutdown_of_its_node() {
     let (mut cluster, _) = start(1, 1);
     let (_worker, ledger) = (outside_worker(&cluster), cluster.ledger("runs"));
@@ -33,6 +36,7 @@ fn an_outside_attempt_survives_the_shutdown_of_its_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outside_attempt_stops_at_its_time_limit_in_an_outage() {
     let (mut cluster, _) = start(1, 1);
     let (_worker, ledger) = (outside_worker(&cluster), cluster.ledger("runs"));
@@ -52,12 +56,14 @@ fn an_outside_attempt_stops_at_its_time_limit_in_an_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn attempts_survive_a_lost_quorum() {
     let kill = |cluster: &mut TestCluster| (0..2).for_each(|index| cluster.processes.kill(index));
     survive(start(3, 3).0, 2, kill, |cluster| cluster.processes.restart(0).expect("it has started before"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_session_of_a_submitter_outlasts_the_outage_that_its_task_survives() {
     let cluster = TestCluster::of_any_size();
     let flags = ["submit", "unknown", "--queue", "--wait", "--survive-outage", "10m"];

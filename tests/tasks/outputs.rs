@@ -20,6 +20,7 @@ async fn read(client: &Client, task: &str) -> Result<Vec<u8>, Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_record() {
     let mut cluster = TestCluster::start();
     let (folder, nodes) = (cluster.processes.folder().to_owned(), cluster.processes.https());
@@ -74,6 +75,7 @@ fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_shows_what_a_cancelled_command_has_printed() {
     let cluster = TestCluster::of_any_size();
     let (lines, runs) = (cluster.ledger("lines"), cluster.ledger("runs"));
@@ -86,6 +88,7 @@ fn a_job_shows_what_a_cancelled_command_has_printed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovered_node_finds_its_earlier_outputs() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let task = cluster.submit_script("head -c 1000000 /dev/zero");

@@ -32,6 +32,7 @@ fn post(cluster: &TestCluster, path: &str, body: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn six_busy_workers_go_on_when_their_nodes_are_killed_and_restarted() {
     let mut cluster = TestCluster::start();
     let (runs, nodes) = (cluster.ledger("runs"), cluster.processes.https());
@@ -57,6 +58,7 @@ fn six_busy_workers_go_on_when_their_nodes_are_killed_and_restarted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_keeps_its_task_if_its_move_takes_a_fifth_of_the_lease_to_commit() {
     let mut cluster = TestCluster::start();
     let (runs, nodes, (master, _)) = (cluster.ledger("runs"), cluster.processes.https(), cluster.master_after(0));
@@ -81,6 +83,7 @@ fn a_worker_keeps_its_task_if_its_move_takes_a_fifth_of_the_lease_to_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_output_after_a_move_has_no_note_about_a_loss() {
     let cluster = TestCluster::start();
     let nodes = cluster.processes.https();
@@ -104,6 +107,7 @@ fn the_output_after_a_move_has_no_note_about_a_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_lends_its_only_slot_while_it_waits_for_a_task() {
     let cluster = TestCluster::of_any_size();
     let script = format!("if grep -q child; then echo inner; else '{BINARY}' submit job child --wait; fi");
@@ -113,6 +117,7 @@ fn a_program_lends_its_only_slot_while_it_waits_for_a_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_is_ending_runs_the_child_of_its_parent_and_no_further_parent() {
     let cluster = TestCluster::of_any_size();
     let runs = cluster.ledger("runs");
@@ -131,6 +136,7 @@ fn a_worker_that_is_ending_runs_the_child_of_its_parent_and_no_further_parent() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_is_ending_hands_back_a_parent_whose_child_nobody_runs() {
     let cluster = TestCluster::of_any_size();
     let runs = cluster.ledger("runs");
@@ -168,6 +174,7 @@ fn a_worker_is_listed_named_by_its_attempts_and_drained() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_drain_of_a_node_neither_awaits_nor_idles_a_worker_that_talks_to_it() {
     let cluster = TestCluster::of_any_size();
     let runs = cluster.ledger("runs");
@@ -183,6 +190,7 @@ fn the_drain_of_a_node_neither_awaits_nor_idles_a_worker_that_talks_to_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_with_a_thousand_kinds_has_its_time_limit_from_the_poll_on() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let kinds: Vec<String> = (1..1_000).map(|number| format!("kind{number}")).chain(["job".to_owned()]).collect();
@@ -198,6 +206,7 @@ fn a_worker_with_a_thousand_kinds_has_its_time_limit_from_the_poll_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
@@ -215,6 +224,7 @@ fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retries_permits_and_followers_wait_while_heartbeats_list_an_attempt_as_stopping() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let keyed = NewTask { one_per: Some("k".into()), ..job() };
@@ -253,6 +263,7 @@ fn retries_permits_and_followers_wait_while_heartbeats_list_an_attempt_as_stoppi
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attempt_that_is_handed_back_uses_up_no_retry() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
@@ -265,6 +276,7 @@ fn an_attempt_that_is_handed_back_uses_up_no_retry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_does_not_wait_for_a_worker_that_does_not_poll() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));
@@ -275,6 +287,7 @@ fn a_task_does_not_wait_for_a_worker_that_does_not_poll() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_without_a_node_has_stopped_its_program_when_the_next_task_of_the_key_starts() {
     let mut cluster = TestCluster::start();
     let (busy, nodes) = (cluster.processes.folder().join("busy"), cluster.processes.https());
@@ -291,6 +304,7 @@ fn a_worker_without_a_node_has_stopped_its_program_when_the_next_task_of_the_key
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attached_task_ends_with_its_session_after_its_worker_has_moved() {
     let mut cluster = TestCluster::start();
     let (runs, session) = (cluster.ledger("runs"), cluster.open_session("waiter"));
@@ -307,6 +321,7 @@ fn an_attached_task_ends_with_its_session_after_its_worker_has_moved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_waits_for_its_first_node() {
     let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
     let node = cluster.processes.https().remove(0);

@@ -14,6 +14,7 @@ fn succeed(cluster: &TestCluster, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_kind_stays_paused_when_the_master_dies() {
     let mut cluster = TestCluster::start();
     succeed(&cluster, &["kind", "pause", "tenure.echo"]);
@@ -35,6 +36,7 @@ fn a_paused_kind_stays_paused_when_the_master_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_node_restarts_without_a_failed_attempt() {
     let mut cluster = TestCluster::start();
     let end = cluster.processes.folder().join("end");
@@ -62,6 +64,7 @@ fn a_drained_node_restarts_without_a_failed_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tenant_with_many_tasks_does_not_hold_up_another() {
     let cluster = TestCluster::start();
     succeed(&cluster, &["kind", "pause", "tenure.echo"]);

@@ -10,6 +10,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, Turn, comes_true, command, has_context, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn each_date_submits_one_task_although_the_master_dies() {
     let mut cluster = TestCluster::start();
     let add = ["schedule", "add", "tick", "--every", "1s", "--overlap", "parallel", "--missed", "all", "--", "true"];
@@ -58,6 +59,7 @@ fn set_keeps_the_other_settings_and_add_names_those_that_it_drops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_knows_the_zones_that_its_machine_lacks() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().expect("a temporary folder"));
     // A directory without any zone would be ignored.

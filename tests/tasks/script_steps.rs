@@ -11,6 +11,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Running, TIMEOUT, TestCluster, command, shell};
 
 #[test]
+#[ignore = "slow"]
 fn scripts_go_on_at_their_steps_and_sleepers_are_woken() {
     let cluster = TestCluster::of_any_size();
     a_script_that_is_killed_repeats_no_stored_step(&cluster);

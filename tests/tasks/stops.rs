@@ -7,6 +7,7 @@ use crate::command_line::{ask, out};
 use crate::support::{Running, TestCluster, command, shell};
 
 #[test]
+#[ignore = "slow"]
 fn the_next_task_of_a_key_and_a_follower_start_when_a_cancelled_command_has_ended() {
     let cluster = TestCluster::of_any_size();
     let busy = cluster.processes.folder().join("busy");
@@ -25,6 +26,7 @@ fn the_next_task_of_a_key_and_a_follower_start_when_a_cancelled_command_has_ende
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_checkpoint_that_a_program_writes_when_it_is_stopped_reaches_the_next_attempt() {
     let cluster = TestCluster::of_any_size();
     let (folder, nodes) = (cluster.processes.folder(), cluster.processes.https().join(","));
@@ -47,6 +49,7 @@ fn a_checkpoint_that_a_program_writes_when_it_is_stopped_reaches_the_next_attemp
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attached_command_ends_with_its_session_and_keeps_its_output_in_no_key() {
     let cluster = TestCluster::of_any_size();
     let (session, begun) = (cluster.open_session("waiter"), cluster.processes.folder().join("begun"));

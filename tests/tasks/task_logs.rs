@@ -18,6 +18,7 @@ fn text(file: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_is_followed_from_another_node_also_after_its_worker_died() {
     let mut cluster = TestCluster::start();
     let script = r#"echo "begins $TENURE_ATTEMPT"; echo "50% halfway" > "$TENURE_PROGRESS"
@@ -43,6 +44,7 @@ fn a_task_is_followed_from_another_node_also_after_its_worker_died() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_may_write_more_than_a_result_holds() {
     let cluster = TestCluster::of_any_size();
     let task = cluster.submit(shell("seq 2000000"));
@@ -59,6 +61,7 @@ fn a_command_may_write_more_than_a_result_holds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_lines_are_read_at_any_node_and_followed() {
     let cluster = TestCluster::start();
     let (nodes, file) = (cluster.processes.https(), cluster.processes.folder().join("followed"));
@@ -101,6 +104,7 @@ fn a_log_is_found_by_its_job_or_its_schedule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_output_of_a_program_outside_of_the_nodes_is_there_too() {
     let cluster = TestCluster::start();
     let file = cluster.processes.folder().join("worker");

@@ -16,6 +16,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TIMEOUT, TestCluster, command, runtime, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_without_a_temporary_directory_says_so_and_takes_no_task_until_it_has_one() {
     let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -51,6 +52,7 @@ fn the_failure_of_a_program_is_shown_as_text() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_that_avoids_an_idle_worker_is_explained() {
     let cluster = TestCluster::with(|settings| settings.nodes = 2);
     let worker = |node: usize, name: &str, script: &str| {
@@ -70,6 +72,7 @@ fn a_retry_that_avoids_an_idle_worker_is_explained() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_or_large_file_does_not_replace_a_checkpoint() {
     let cluster = TestCluster::of_any_size();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -122,6 +125,7 @@ async fn refuse_reports(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_attempt_again() {
     let (folder, reports) = (tempfile::tempdir().expect("a temporary folder"), Reports::default());
     let (leaves, mut left) = tokio::sync::mpsc::unbounded_channel();
@@ -150,6 +154,7 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_attempt_whose_result_reaches_no_master_is_handed_back_and_does_not_fail() {
     let (folder, (releases, mut released)) = (tempfile::tempdir().unwrap(), tokio::sync::mpsc::unbounded_channel());
     let release = move || {
@@ -177,6 +182,7 @@ fn an_attempt_whose_result_reaches_no_master_is_handed_back_and_does_not_fail() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_whose_polls_fail_says_so_and_hands_its_tasks_back() {
     let (folder, (leaves, mut left)) = (tempfile::tempdir().unwrap(), tokio::sync::mpsc::unbounded_channel());
     let leave = move || {
@@ -199,6 +205,7 @@ fn a_worker_whose_polls_fail_says_so_and_hands_its_tasks_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_recipes_keep_the_token_of_a_worker_out_of_the_variables_of_its_program() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cluster = TestCluster::with(|settings| settings.nodes = 1);

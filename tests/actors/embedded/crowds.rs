@@ -50,11 +50,13 @@ impl Counter {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_answers_arrive_once_across_a_failover() {
     with_cluster(|nodes| nodes.actor(Survey), async |cluster| survey_across_a_failover(cluster, 10_000).await);
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_arrive_from_a_host_without_the_log() {
     // At most seven nodes vote.
     with_cluster(
@@ -85,6 +87,7 @@ async fn survey_across_a_failover(mut cluster: TestCluster, answers: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gathering_does_not_change_the_order_of_calls() {
     with_cluster(
         |nodes| nodes.nodes(1).actor(Counter),

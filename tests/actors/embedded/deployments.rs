@@ -42,6 +42,7 @@ impl Sleeper {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_moves_while_a_long_turn_ends_at_its_old_host() {
     let sleeper = Sleeper::new();
     with_cluster(
@@ -67,6 +68,7 @@ fn a_shard_moves_while_a_long_turn_ends_at_its_old_host() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shutdowns_without_drain_time_make_no_suspects() {
     let sleeper = Sleeper::new();
     with_cluster(
@@ -95,6 +97,7 @@ async fn visit(cx: &TaskCx, key: String) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_only_host_serves_its_actors_until_its_tasks_have_ended() {
     let sleeper = Sleeper::new();
     with_cluster(

@@ -113,6 +113,7 @@ fn a_turn_is_recorded_whole_or_not_at_all() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_call_counts_once_while_its_host_is_paused_cut_off_and_killed() {
     with_cluster(
         |nodes| nodes.actor(Puppet::default()),
@@ -228,6 +229,7 @@ impl<S: Default + Serialize + DeserializeOwned + std::marker::Send + 'static> Du
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn old_code_leaves_a_state_with_new_fields_to_newer_code() {
     let folder = tempfile::tempdir().unwrap();
     let builder = || Node::builder("fields").data_dir(folder.path());

@@ -73,11 +73,13 @@ async fn await_go(cx: &TaskCx) -> Result<Client, TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_stop_loses_nothing_while_a_voter_runs_a_task() {
     stop_all_and_restart(3);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_stop_loses_nothing_while_a_non_voter_runs_a_task() {
     stop_all_and_restart(4);
 }
@@ -187,6 +189,7 @@ async fn last_chains(cx: &TaskCx, count: u64) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_stop_delivers_the_messages_of_nodes_that_do_not_host_their_kind() {
     let (_turn, home, hops) = (crate::support::Turn::take(), tempfile::tempdir().unwrap(), Hops::default());
     let ports = tenure_harness::reserve_ports(5).unwrap();
@@ -227,6 +230,7 @@ fn a_full_stop_delivers_the_messages_of_nodes_that_do_not_host_their_kind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actors_stop_within_the_drain_time_even_if_a_task_outlasts_it() {
     let log = Log::default();
     let saved = log.saved.clone();

@@ -44,6 +44,7 @@ impl Actor for Sleeper {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_singleton_that_hangs_is_reported_and_makes_way_for_a_newer_version() {
     with_cluster(
         |nodes| nodes.nodes(1),

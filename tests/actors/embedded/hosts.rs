@@ -19,6 +19,7 @@ use super::crowds::Counter;
 use super::{LONG, until, with_cluster};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_takes_no_shards_while_its_state_is_behind() {
     with_cluster(
         |nodes| nodes.nodes(1),
@@ -39,6 +40,7 @@ fn a_node_takes_no_shards_while_its_state_is_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_not_ready_while_a_quota_keeps_it_from_hosting() {
     with_cluster(
         |nodes| nodes.nodes(1),

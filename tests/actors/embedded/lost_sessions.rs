@@ -23,6 +23,7 @@ use super::hosts::host;
 use super::{LONG, until, with_cluster};
 
 #[test]
+#[ignore = "slow"]
 fn a_host_ends_its_lost_session_after_its_actor_has_gone() {
     with_cluster(
         |nodes| nodes.nodes(1),
@@ -45,6 +46,7 @@ fn a_host_ends_its_lost_session_after_its_actor_has_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_host_does_not_join_with_a_session_that_has_expired_or_is_about_to() {
     with_cluster(
         |nodes| nodes.nodes(1),

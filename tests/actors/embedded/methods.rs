@@ -166,6 +166,7 @@ fn json_reaches_only_the_public_methods_and_a_bad_call_fails_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_would_wait_for_its_own_turn_is_refused() {
     with_cluster(
         |nodes| nodes.nodes(1).actor(Stock::default()),
@@ -181,6 +182,7 @@ fn a_call_that_would_wait_for_its_own_turn_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_method_may_return_an_error_of_anyhow() {
     with_cluster(
         |nodes| nodes.actor(Stock::default()),

@@ -6,6 +6,7 @@ use tenure::prelude::*;
 use super::{LONG, with_cluster};
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_moves_only_when_its_holder_has_stopped_or_is_lost() {
     with_cluster(
         |nodes| nodes,

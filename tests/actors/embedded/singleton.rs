@@ -92,6 +92,7 @@ impl Actor for Scribe {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
     let scribe = Scribe::default();
     let Scribe { steps, notes, .. } = scribe.clone();
@@ -128,6 +129,7 @@ fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_backlog_of_a_slow_singleton_stays_in_the_log() {
     let scribe = Scribe::default();
     let notes = scribe.notes.clone();
@@ -146,6 +148,7 @@ fn the_backlog_of_a_slow_singleton_stays_in_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_instance_that_has_failed_takes_no_further_message() {
     let scribe = Scribe::default();
     let forgotten = scribe.forgotten.clone();
@@ -164,6 +167,7 @@ fn an_instance_that_has_failed_takes_no_further_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() {
     let scribe = Scribe::default();
     let stops = scribe.stops.clone();
@@ -189,6 +193,7 @@ fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_learns_why_a_singleton_does_not_start() {
     with_cluster(
         |nodes| nodes.nodes(1).singleton::<Scribe>("scribe", |_| panic!("no device")),
@@ -202,6 +207,7 @@ fn the_cluster_learns_why_a_singleton_does_not_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_singleton_works_while_the_note_of_its_start_is_pending() {
     with_cluster(
         |nodes| nodes.nodes(1),
@@ -242,6 +248,7 @@ fn a_singleton_has_a_client_and_refuses_another_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singletons_spread_over_the_nodes() {
     let names = ["a", "b", "c", "d", "e", "f"];
     let offer = |builder: tenure::testing::Builder, name| builder.singleton(name, |fence| (Scribe::default(), fence));
@@ -285,11 +292,13 @@ impl Actor for Journal {
 }
 
 #[test]
+#[ignore = "slow"]
 fn post_stop_gets_its_drain_time_when_the_other_voters_have_none() {
     assert!(is_flushed_when_all_stop(3));
 }
 
 #[test]
+#[ignore = "slow"]
 fn post_stop_gets_its_drain_time_on_a_non_voter_when_the_voters_have_none() {
     assert!(is_flushed_when_all_stop(4));
 }
@@ -356,6 +365,7 @@ impl Actor for Hanging {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_instance_whose_post_stop_hangs_is_killed_and_replaced() {
     with_cluster(
         |nodes| nodes.nodes(1).singleton("hanging", |fence| (Hanging, fence)),

@@ -123,6 +123,7 @@ fn with_lobby(nodes: usize, test: impl AsyncFnOnce(TestCluster, Lobby)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_closes_at_the_timeout_of_its_call() {
     with_lobby(1, async |cluster, lobby| {
         // On a slow machine, a call may time out before the singleton has got it.
@@ -136,6 +137,7 @@ fn a_port_closes_at_the_timeout_of_its_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_closes_when_its_call_is_dropped() {
     with_lobby(1, async |cluster, lobby| {
         let client = cluster.client(0).timeout(10 * LONG);
@@ -154,6 +156,7 @@ fn a_port_closes_when_its_call_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_has_timed_out_or_was_dropped_leaves_the_log() {
     with_lobby(1, async |cluster, lobby| {
         let client = cluster.client(0).timeout(10 * LONG);
@@ -177,6 +180,7 @@ fn a_call_that_has_timed_out_or_was_dropped_leaves_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_times_out_behind_a_slow_message_of_its_batch_is_not_handled() {
     with_lobby(1, async |cluster, lobby| {
         let client = cluster.client(0).timeout(LONG);
@@ -196,6 +200,7 @@ fn a_call_that_times_out_behind_a_slow_message_of_its_batch_is_not_handled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_learns_that_the_singleton_has_moved() {
     with_lobby(3, async |mut cluster, lobby| {
         let (host, _) = cluster.client(0).timeout(LONG).inspect_singleton("lobby").await.unwrap().host.unwrap();

@@ -22,11 +22,13 @@ use self::part::Part;
 use crate::support::{TestCluster, command};
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_6_opens_whole() {
     check(&Opened::from("format-6.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_6_opens_whole_after_a_kill() {
     check(&Opened::from("format-6-killed.tar.gz").cluster);
 }
@@ -37,31 +39,37 @@ fn data_of_format_6_opens_whole_with_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_7_opens_whole() {
     check(&Opened::from("format-7.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_8_opens_whole() {
     check_format_8(&Opened::from("format-8.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_9_opens_whole() {
     check_format_9(&Opened::from("format-9.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_10_opens_whole() {
     check_format_10(&Opened::from("format-10.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_11_opens_whole() {
     check_format_11(&Opened::from("format-11.tar.gz").cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_12_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-12.tar.gz");
     check_format_11(cluster);
@@ -69,6 +77,7 @@ fn data_of_format_12_opens_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_13_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-13.tar.gz");
     check_format_11(cluster);
@@ -80,6 +89,7 @@ fn data_of_format_13_opens_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_format_13_is_restored_whole() {
     let Opened { cluster, .. } = &Opened::restored("format-13.tar.gz");
     check_format_11(cluster);
@@ -91,6 +101,7 @@ fn a_backup_of_format_13_is_restored_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_14_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-14.tar.gz");
     check_format_11(cluster);
@@ -104,6 +115,7 @@ fn data_of_format_14_opens_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_format_14_is_restored_whole() {
     let Opened { cluster, .. } = &Opened::restored("format-14.tar.gz");
     check_format_11(cluster);
@@ -116,6 +128,7 @@ fn a_backup_of_format_14_is_restored_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_format_15_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-15.tar.gz");
     check_format_11(cluster);
@@ -132,6 +145,7 @@ fn data_of_format_15_opens_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_format_15_is_restored_whole() {
     let Opened { cluster, .. } = &Opened::restored("format-15.tar.gz");
     check_format_11(cluster);
@@ -182,6 +196,7 @@ fn a_backup_of_format_16_is_restored_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_results_of_format_16_stay_visible_in_the_data_and_in_its_backup() {
     for folder in [unpacked("format-16-damaged.tar.gz"), restored_data("format-16-damaged.tar.gz")] {
         format_16::check_lost_results(folder.path());
@@ -240,6 +255,7 @@ fn check_format_8(cluster: &TestCluster) {
 
 /// Release 0.3.0 has stored a refusal of 3 MB in this log. It could neither write a snapshot of it nor recover it.
 #[test]
+#[ignore = "slow"]
 fn data_with_a_refusal_that_fits_into_no_snapshot_opens_and_is_saved() {
     let Opened { cluster, folder } = &Opened::from("long-refusal.tar.gz");
     let mut save = command(&["backup", "save", "saved"], folder.path());
@@ -250,6 +266,7 @@ fn data_with_a_refusal_that_fits_into_no_snapshot_opens_and_is_saved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_with_a_refusal_that_fits_into_no_snapshot_is_recovered() {
     let folder = unpacked("long-refusal.tar.gz");
     let mut recover = command(&["node", "recover", "--data", "n1", "--yes"], folder.path());

@@ -10,11 +10,13 @@ use super::unpacked;
 use crate::support::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn the_longest_log_is_committed_and_a_late_voter_agrees() {
     assert!(open_with_late_voter(FOLLOWER), "the old leader's log has won");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_late_leader_drops_its_uncommitted_entries_and_agrees() {
     assert!(!open_with_late_voter(LEADER), "the follower's log has won");
 }

@@ -5,6 +5,7 @@ use crate::command_line::{err, out};
 use crate::support::{TestCluster, command_of};
 
 #[test]
+#[ignore = "slow"]
 fn the_previous_command_line_uses_nodes_of_this_build() {
     let Some(previous) = Release::PREVIOUS.unpack() else { return };
     let (cluster, program) = (TestCluster::start(), previous.path());

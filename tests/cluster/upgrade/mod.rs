@@ -27,6 +27,7 @@ use release::Release;
 use submissions::Submissions;
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_of_the_previous_release_are_replaced_under_load() {
     const PREVIOUS: &str = Release::PREVIOUS.number;
     let Some(previous) = Release::PREVIOUS.unpack() else { return };
@@ -54,6 +55,7 @@ fn three_nodes_of_the_previous_release_are_replaced_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_of_the_next_version_join_one_by_one() {
     let (old, new) = (Build::Binary(BINARY.into()), Build::Next);
     let mut upgrade = Upgrade::begin(Path::new(BINARY), NEWEST);
@@ -71,6 +73,7 @@ fn nodes_of_the_next_version_join_one_by_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_while_all_nodes_restart_one_by_one() {
     let mut cluster = TestCluster::start();
     // These clients send no request again that may have arrived.

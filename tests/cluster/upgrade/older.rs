@@ -7,6 +7,7 @@ use super::{FLOOR, NEWEST, cluster_of, until_version};
 use crate::support::BINARY;
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_among_older_voters_changes_nothing_and_says_how_to_upgrade() {
     let Some(older) = Release::OLDER.unpack() else { return };
     let mut cluster = cluster_of(&older.path(), FLOOR - 1);

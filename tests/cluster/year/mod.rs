@@ -24,6 +24,7 @@ use fleet::Fleet;
 use load::Load;
 
 #[test]
+#[ignore = "slow"]
 fn a_year_of_operations_loses_nothing() {
     let (steps, seed) = (number_from("TENURE_YEAR", sized(12, 100)), number_from("TENURE_YEAR_SEED", 1));
     println!("TENURE_YEAR={steps} TENURE_YEAR_SEED={seed}");

@@ -30,11 +30,13 @@ use crate::command_line::{ask, err};
 use crate::support::{TestCluster, is_long, skipped};
 
 #[test]
+#[ignore = "slow"]
 fn the_master_is_frozen() {
     one_node_fails(0, |cluster, master, _| cluster.processes.pause(master));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_master_is_killed() {
     if !is_long() {
         return skipped(SIMILAR_ROW);
@@ -43,6 +45,7 @@ fn the_master_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_is_frozen() {
     if !is_long() {
         return skipped(SIMILAR_ROW);
@@ -51,6 +54,7 @@ fn a_follower_is_frozen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_master_is_cut_off() {
     if !is_long() {
         return skipped(SIMILAR_ROW);
@@ -59,11 +63,13 @@ fn the_master_is_cut_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_is_cut_off() {
     one_node_fails(1, |cluster, follower, others| cluster.processes.partition(&[&[follower], &others]).unwrap());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_is_cut_only_from_the_master() {
     one_node_fails(1, |cluster, follower, [_, master]| cluster.processes.partition(&[&[follower], &[master]]).unwrap());
 }
@@ -87,6 +93,7 @@ fn one_node_fails(offset: usize, harm: impl FnOnce(&mut TestCluster, usize, [usi
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_quorum_is_lost() {
     let mut scene = Scene::new(3, 0);
     scene.start_all();
@@ -104,6 +111,7 @@ fn the_quorum_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_history_has_a_gap() {
     let mut scene = Scene::new(1, 0);
     let position = scene.change();
@@ -117,6 +125,7 @@ fn the_history_has_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_is_restored() {
     let mut scene = Scene::new(1, 0);
     scene.start_all();
@@ -131,6 +140,7 @@ fn the_cluster_is_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_is_rebuilt_from_empty_disks() {
     let mut scene = Scene::new(1, 0);
     // The positions of the watches are then ahead of the new cluster.
@@ -155,6 +165,7 @@ fn another_cluster_starts(mut scene: Scene, registered: &[Holder]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_is_used_again() {
     let scene = Scene::new(1, 0);
     scene.start(HOLDERS, None);

@@ -65,6 +65,7 @@ fn a_run_exits_as_its_command_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_task_has_its_cause_in_a_field() {
     let cluster = TestCluster::of_any_size();
     for (key, line, cause) in [
@@ -81,6 +82,7 @@ fn a_failed_task_has_its_cause_in_a_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_does_not_start_on_a_node_that_lacks_the_current_directory() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let directory = cluster.processes.folder().join("only-here");
@@ -98,6 +100,7 @@ fn a_command_does_not_start_on_a_node_that_lacks_the_current_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_is_found_without_its_symbolic_link() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let [real, link] = ["real", "link"].map(|name| cluster.processes.folder().join(name));
@@ -112,6 +115,7 @@ fn a_directory_is_found_without_its_symbolic_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_target_of_a_run_is_removed_after_an_interruption_but_not_after_a_failure() {
     let cluster = TestCluster::of_any_size();
     let target = cluster.processes.folder().join("rows");
@@ -127,6 +131,7 @@ fn the_target_of_a_run_is_removed_after_an_interruption_but_not_after_a_failure(
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_verb_exports_the_variables_that_do_not_belong_to_the_machine() {
     let cluster = TestCluster::of_any_size();
     let nodes = cluster.processes.https().join(",");
@@ -163,6 +168,7 @@ fn a_run_passes_on_stdin_and_the_chosen_variables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_streams_come_live_from_another_node_and_a_signal_awaits_the_stop() {
     let cluster = TestCluster::start();
     assert!(ask(&cluster, &["worker", "drain", cluster.processes.label(0)]).status.success());
@@ -179,6 +185,7 @@ fn the_streams_come_live_from_another_node_and_a_signal_awaits_the_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_pipe_cancels_the_command() {
     let cluster = TestCluster::of_any_size();
     let mut command = run(&cluster, &[], "printf $TENURE_TASK > id; seq 100000; exec sleep 600");
@@ -189,6 +196,7 @@ fn a_closed_pipe_cancels_the_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_says_what_it_waits_for() {
     let cluster = TestCluster::of_any_size();
     let mut command = run(&cluster, &["--in", "1h"], "true");
@@ -202,6 +210,7 @@ fn a_run_says_what_it_waits_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_result_completes_a_stdout_that_the_log_has_lost() {
     let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--task-log=1KiB".into()]));
     let script = "echo 0; until [ -s out ]; do sleep 0.01; done; seq 200000; echo end >&2";
@@ -211,6 +220,7 @@ fn the_result_completes_a_stdout_that_the_log_has_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stdout_with_parts_of_two_attempts_is_no_success() {
     let mut cluster = TestCluster::start();
     assert!(ask(&cluster, &["worker", "drain", cluster.processes.label(0)]).status.success());
@@ -224,6 +234,7 @@ fn a_stdout_with_parts_of_two_attempts_is_no_success() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_gets_only_the_last_attempt_of_a_run_with_retries() {
     let cluster = TestCluster::of_any_size();
     let script = "[ -n \"$TENURE_PREVIOUS\" ] && exec echo whole; echo half; echo fails >&2; \

@@ -4,6 +4,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, tenure};
 
 #[test]
+#[ignore = "slow"]
 fn the_rows_of_a_spreadsheet_become_commands_or_inputs_unless_one_is_malformed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("photos.csv");

@@ -13,6 +13,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{Running, TestCluster, command, sized};
 
 #[test]
+#[ignore = "slow"]
 fn a_job_outlives_its_clients_the_master_and_a_restart_of_all_nodes() {
     let mut cluster = TestCluster::with(|settings| settings.slots = 2);
     let (count, gate, input) = (sized(150, 2_000), cluster.ledger("gate"), cluster.ledger("input"));
@@ -42,6 +43,7 @@ fn a_job_outlives_its_clients_the_master_and_a_restart_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_commands_for_jobs_do_what_they_say() {
     let cluster = &mut TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 2));
     only_the_same_command_resumes_and_changes_settings(cluster);

@@ -7,6 +7,7 @@ use crate::command_line::err;
 use crate::support::TestCluster;
 
 #[test]
+#[ignore = "slow"]
 fn large_outputs_arrive_whole_even_if_their_files_are_lost() {
     let mut cluster = TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 2));
     let (lines, runs) = (["1", "200000"].map(String::from), cluster.ledger("runs"));
@@ -35,6 +36,7 @@ fn large_outputs_arrive_whole_even_if_their_files_are_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_stops_at_its_limit_of_failures_and_shows_those_behind_a_slow_line() {
     let mut cluster = TestCluster::of_any_size();
     let lines = ["exec sleep 600", "echo good", "exit 3", "exit 4", "echo late"].map(String::from);

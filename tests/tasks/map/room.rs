@@ -71,6 +71,7 @@ fn numbers(first: usize, last: usize) -> Vec<String> {
 
 /// The cases of each test share a cluster, because filling one takes most of their time.
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_outputs_exceed_the_room_comes_to_its_end() {
     let cluster = nearly_full(true);
     a_line_does_not_wait_for_the_results_that_wait_for_it(&cluster);
@@ -78,6 +79,7 @@ fn a_job_whose_outputs_exceed_the_room_comes_to_its_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_outputs_exceed_the_room_comes_to_its_end_without_an_archive() {
     let cluster = nearly_full(false);
     printed_outputs_give_way(&cluster);

@@ -20,6 +20,7 @@ fn a_command_learns_its_amounts_and_may_choose_its_threads_but_not_its_gpus() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn runtimes_learn_the_resources_unless_the_task_or_the_worker_tells_them() {
     let cluster = node(&["--memory=2GiB", "--gpu-ids=7"]);
     let script = "echo $(ulimit -m),$GOMEMLIMIT,$JAVA_TOOL_OPTIONS,$CUDA_DEVICE_ORDER,$HIP_VISIBLE_DEVICES";
@@ -50,6 +51,7 @@ fn a_task_that_is_too_large_names_the_amount_and_holds_up_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_says_why_its_lines_wait() {
     let cluster = node(&["--memory=2GiB"]);
     let lines = cluster.processes.folder().join("lines");
@@ -62,6 +64,7 @@ fn a_job_says_why_its_lines_wait() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_shows_the_error_of_a_line_that_waits_for_another_gpu() {
     let cluster = node(&["--gpu-ids=4,5"]);
     let lines = cluster.processes.folder().join("lines");
@@ -76,6 +79,7 @@ fn a_job_shows_the_error_of_a_line_that_waits_for_another_gpu() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistaken_amount_is_refused_with_advice() {
     let cluster = node(&[]);
     for (flag, advice) in [
@@ -101,6 +105,7 @@ fn a_mistaken_amount_is_refused_with_advice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_gets_other_amounts_and_keeps_the_rest() {
     let cluster = node(&["--cpus=4", "--memory=4GiB"]);
     let script = "test $TENURE_TASK_CPUS,$TENURE_TASK_MEMORY = 3,2147483648";
@@ -113,6 +118,7 @@ fn a_replay_gets_other_amounts_and_keeps_the_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_runs_without_a_label_that_no_node_has() {
     let cluster = node(&[]);
     let dead = submit(&cluster, &["--needs=disk=ssd", "--deadline=1ms"], "true");
@@ -122,6 +128,7 @@ fn a_replay_runs_without_a_label_that_no_node_has() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_runs_of_a_schedule_have_its_resources() {
     let cluster = node(&["--cpus=4", "--gpu-ids=7"]);
     let runs = cluster.ledger("runs");

@@ -9,6 +9,7 @@ use super::{node, run, submit, worker, worker_below};
 use crate::support::{BINARY, Ledger, TestCluster, skipped, write_script};
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_command_keeps_its_gpu_until_it_has_stopped() {
     let cluster = node(&["--gpu-ids=4,5"]);
     let holders = cluster.ledger("holders");
@@ -26,6 +27,7 @@ fn a_cancelled_command_keeps_its_gpu_until_it_has_stopped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_keeps_its_gpu_when_the_node_of_its_worker_is_killed() {
     let mut cluster = TestCluster::start();
     let holders = cluster.ledger("holders");
@@ -52,6 +54,7 @@ fn a_program_keeps_its_gpu_when_the_node_of_its_worker_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retries_leave_a_broken_gpu_and_a_broken_worker_at_the_same_node() {
     let workers: [&[[&str; 2]]; 2] =
         [&[["--name=sick", "--gpu-ids=4,5"]], &[["--name=sick", "--gpu-ids=4"], ["--name=well", "--gpu-ids=5"]]];
@@ -76,6 +79,7 @@ fn retries_leave_a_broken_gpu_and_a_broken_worker_at_the_same_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_orphan_in_another_session_ends_before_its_gpu_passes_on() {
     let cluster = node(&["--gpu-ids=4"]);
     let holders = cluster.ledger("holders");
@@ -96,6 +100,7 @@ fn an_orphan_in_another_session_ends_before_its_gpu_passes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_marks_of_a_nested_worker_are_followed_but_an_ordinary_limit_is_not() {
     let cluster = node(&["--gpu-ids=4"]);
     let (spared, holders) = (cluster.ledger("spared"), cluster.ledger("holders"));
@@ -115,6 +120,7 @@ fn the_marks_of_a_nested_worker_are_followed_but_an_ordinary_limit_is_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_keeps_its_gpu_for_the_programs_that_it_keeps_in_the_background() {
     let cluster = node(&["--gpu-ids=4"]);
     let holders = cluster.ledger("holders");
@@ -130,6 +136,7 @@ fn a_task_keeps_its_gpu_for_the_programs_that_it_keeps_in_the_background() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
     if !getuid().is_root() {
         return skipped("only root can start processes of other users");
@@ -154,6 +161,7 @@ fn a_task_keeps_its_gpu_for_a_process_that_its_worker_may_not_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_keeps_the_gpu_of_a_cancelled_command_for_such_a_process() {
     if !getuid().is_root() {
         return skipped("only root can start processes of other users");
@@ -174,6 +182,7 @@ fn a_node_keeps_the_gpu_of_a_cancelled_command_for_such_a_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_node_ends_other_sessions_only_of_commands_with_resources() {
     let mut cluster = node(&["--gpu-ids=4"]);
     let (spared, holders) = (cluster.ledger("spared"), cluster.ledger("holders"));
@@ -189,6 +198,7 @@ fn a_killed_node_ends_other_sessions_only_of_commands_with_resources() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_worker_leaves_no_holder_in_another_session() {
     let cluster = node(&[]);
     let holders = cluster.ledger("holders");

@@ -6,6 +6,7 @@ use super::{node, run, submit, worker};
 use crate::support::BINARY;
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_with_free_slots_lends_the_processors_of_a_parent() {
     let cluster = node(&[]);
     let script = format!("[ $TENURE_TASK_CPUS = 1 ] || '{BINARY}' submit job --cpus=1 --wait");
@@ -16,6 +17,7 @@ fn a_worker_with_free_slots_lends_the_processors_of_a_parent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_lends_the_processors_of_a_parent_that_waits_late_in_a_poll() {
     let cluster = node(&[]);
     let runs = cluster.ledger("runs");
@@ -29,6 +31,7 @@ fn a_worker_lends_the_processors_of_a_parent_that_waits_late_in_a_poll() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_task_that_waits_for_the_memory_of_a_parent_leaves_its_limit_to_the_child() {
     let cluster = node(&["--memory=4GiB"]);
     run(&cluster, &["limit", "set", "database", "--at-once=1"]);

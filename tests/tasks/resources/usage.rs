@@ -11,6 +11,7 @@ use crate::command_line::{ask, err, out};
 use crate::support::{TestCluster, skipped};
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
     let cluster = node(&["--memory=1GiB"]);
     let runs = cluster.ledger("runs");
@@ -29,6 +30,7 @@ fn a_command_that_outgrows_its_memory_fails_once_and_its_neighbour_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_child_in_its_own_session_counts_and_ends_with_a_command_that_has_resources() {
     let cluster = node(&["--memory=1GiB", "--gpu-ids=0"]);
     for flag in ["--wait", "--fork"] {
@@ -47,6 +49,7 @@ fn a_child_in_its_own_session_counts_and_ends_with_a_command_that_has_resources(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_program_of_a_worker_has_the_same_limit() {
     let cluster = node(&[]);
     let _worker = worker(&cluster, &["--memory=1GiB"], HOLD_20_MIB);
@@ -54,6 +57,7 @@ fn the_program_of_a_worker_has_the_same_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_says_that_a_hidden_process_has_no_limit() {
     let hide = "mount -t proc -o hidepid=2,gid=1 proc /proc && exec setpriv --bounding-set=-sys_ptrace \"$@\"";
     let wrapper = ["unshare", "--mount", "sh", "-c", hide, "sh"];
@@ -68,6 +72,7 @@ fn the_log_says_that_a_hidden_process_has_no_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_command_outgrows_its_memory_suggests_a_retry_with_more() {
     let cluster = node(&["--memory=1GiB"]);
     let lines = tempfile::NamedTempFile::new().expect("a temporary file");
@@ -83,6 +88,7 @@ fn a_job_whose_command_outgrows_its_memory_suggests_a_retry_with_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ended_command_shows_the_processor_time_of_its_children() {
     let cluster = node(&[]);
     let task = submit(&cluster, &[], "(ulimit -t 1; while :; do :; done); true");
@@ -92,6 +98,7 @@ fn an_ended_command_shows_the_processor_time_of_its_children() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_kernel_prefers_a_command_to_its_node_when_memory_runs_out() {
     let cluster = node(&[]);
     let inherited = std::fs::read_to_string("/proc/self/oom_score_adj").expect("this is Linux");

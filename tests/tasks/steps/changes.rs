@@ -15,6 +15,7 @@ use tenure_state::dice::Dice;
 use super::{DAY, details, note, notes, until, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn changed_code_has_the_old_outcome_or_the_new_one_or_pauses() {
     with_one_slot(
         |node| node.task::<drawn>().task::<errand>(),

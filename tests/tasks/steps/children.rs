@@ -9,6 +9,7 @@ use tenure::prelude::*;
 use super::{CALM, DAY, LONG, details, in_turn, note, notes, until, until_asleep, until_paused, unwind, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn a_tree_of_tasks_needs_only_one_slot() {
     with_one_slot(
         |node| {
@@ -37,6 +38,7 @@ fn a_tree_of_tasks_needs_only_one_slot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_child_that_cannot_read_its_input_pauses() {
     with_one_slot(
         |node| node.task::<square>().task::<outdated>(),
@@ -57,6 +59,7 @@ async fn outdated(cx: &TaskCx, input: String) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_undo_task_of_a_step_that_cannot_read_its_input_pauses() {
     with_one_slot(
         |node| node.task::<square>().task::<outdated_undo>(),

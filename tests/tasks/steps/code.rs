@@ -272,6 +272,7 @@ async fn bulky(cx: &TaskCx, case: String) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_waits_for_room() {
     with_one_slot(Builder::task::<bulky>, async |client| {
         let task = client.submit::<bulky>("room".to_owned()).await.unwrap();

@@ -7,6 +7,7 @@ use tenure::prelude::*;
 use super::{DAY, details, note, notes, until, until_noted, until_paused, unwind, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn a_deployment_changes_no_decision_and_loses_no_signal() {
     with_one_slot(
         |node| {

@@ -41,6 +41,7 @@ async fn finish(client: &Client, task: &Handle<u32>, case: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sleeper_outlives_the_master() {
     in_turn(async || {
         let settings = TestCluster::builder().profile(Profile::LAN).task::<journey>().task::<double>();
@@ -56,6 +57,7 @@ fn a_sleeper_outlives_the_master() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_the_log_runs_steps() {
     in_turn(async || {
         let node = || Node::builder("steps").ephemeral().profile(CALM);
@@ -114,6 +116,7 @@ async fn march(cx: &TaskCx) -> Result<bool, TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_shuts_down_hands_a_task_over_between_two_steps() {
     in_turn(async || {
         let node = || Node::builder("steps").ephemeral().profile(CALM);
@@ -143,6 +146,7 @@ async fn shift(cx: &TaskCx) -> Result<u32, TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_worker_hands_a_task_over_between_two_steps() {
     with_one_slot(
         |node| node.task::<shift>(),

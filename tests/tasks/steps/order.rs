@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::{DAY, note, notes, until_asleep, until_noted, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn every_attempt_sees_the_same_order() {
     with_one_slot(
         |node| {

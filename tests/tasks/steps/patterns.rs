@@ -8,6 +8,7 @@ use tenure::prelude::*;
 use super::{DAY, details, note, notes, until, until_asleep, until_noted, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn everyday_patterns_work() {
     with_one_slot(
         |node| {

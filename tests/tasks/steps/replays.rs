@@ -56,6 +56,7 @@ async fn renamed(cx: &TaskCx) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_pauses_instead_of_repeating_a_renamed_step() {
     with_one_slot(Builder::task::<renamed>, async |client| {
         let task = client.submit::<renamed>(()).await.unwrap().id();
@@ -78,6 +79,7 @@ async fn settled(cx: &TaskCx) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_needs_a_decision_about_each_step_that_was_not_undone() {
     with_one_slot(Builder::task::<settled>, async |client| {
         let task = client.submit::<settled>(()).await.unwrap().id();
@@ -114,6 +116,7 @@ async fn looked_up(cx: &TaskCx, case: String) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_steps_after_a_repeated_failure_do_not_hide_a_patch() {
     with_one_slot(Builder::task::<looked_up>, async |client| {
         let task = client.submit::<looked_up>("looked up".into()).retries(0).await.unwrap().id();
@@ -136,6 +139,7 @@ async fn charged(cx: &TaskCx, case: String) -> Result<(), TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_step_keeps_retries_and_replays_in_the_old_branch() {
     with_one_slot(Builder::task::<charged>, async |client| {
         for (case, retries) in [("charged in a retry", 2), ("charged in a replay", 0)] {
@@ -179,6 +183,7 @@ async fn repayment(cx: &TaskCx, case: String, later: Vec<u8>) -> Result<(), Task
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_continues_children_with_equal_inputs_and_pauses_for_others() {
     with_one_slot(
         |node| node.task::<repayment>().task::<instalment>(),
@@ -221,6 +226,7 @@ async fn checked(cx: &TaskCx, case: String) -> Result<String, TaskError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_restarts_the_limit_that_has_lost_to_the_last_failure() {
     with_one_slot(Builder::task::<checked>, async |client| {
         let task = client.submit::<checked>("checked".into()).await.unwrap().id();

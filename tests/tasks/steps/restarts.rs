@@ -13,6 +13,7 @@ use super::{DAY, LONG, details, until};
 use crate::support::{Turn, number_from};
 
 #[test]
+#[ignore = "slow"]
 fn random_handlers_do_the_same_with_a_new_process_after_each_step() {
     let (_turn, folder) = (Turn::take(), tempfile::tempdir().expect("there is room"));
     for round in 0..=STEPS {

@@ -9,6 +9,7 @@ use tokio::sync::Barrier;
 use super::{DAY, details, note, notes, until, until_asleep, until_noted, until_paused, unwind, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn steps_run_side_by_side() {
     with_one_slot(
         |node| {

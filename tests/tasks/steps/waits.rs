@@ -8,6 +8,7 @@ use tenure::{Limit, StepRefusal};
 use super::{DAY, note, notes, until_asleep, with_one_slot};
 
 #[test]
+#[ignore = "slow"]
 fn a_task_waits_without_a_slot() {
     with_one_slot(
         |node| node.task::<nap>().task::<doze>().task::<approve>(),

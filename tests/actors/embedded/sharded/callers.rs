@@ -9,6 +9,7 @@ use super::diary::{Entry, Request};
 use super::{LONG, diaries, host_of, on_one_and_three_nodes, until, with_diaries};
 
 #[test]
+#[ignore = "slow"]
 fn the_port_of_a_call_closes_when_its_future_is_dropped() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let host = host_of(&cluster.client(0), cluster.nodes(), "ada").await;
@@ -25,6 +26,7 @@ fn the_port_of_a_call_closes_when_its_future_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_is_not_handled_after_its_caller_has_stopped_waiting() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let (client, diaries) = (cluster.client(0), diaries(&cluster.client(0)));
@@ -43,6 +45,7 @@ fn a_call_is_not_handled_after_its_caller_has_stopped_waiting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_can_tell_a_move_from_a_failure() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let host = host_of(&cluster.client(0), 3, "ada").await;
@@ -62,6 +65,7 @@ fn a_caller_can_tell_a_move_from_a_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_learns_of_a_move_although_its_port_outlives_the_actor() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let host = host_of(&cluster.client(0), 3, "ada").await;

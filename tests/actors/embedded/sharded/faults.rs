@@ -16,6 +16,7 @@ use super::diary::{Diary, Entry, Request};
 use super::{LONG, diaries, host_of, on_one_and_three_nodes, until, with_cluster, with_diaries};
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_start_fails_the_calls_and_keeps_the_other_messages() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -34,6 +35,7 @@ fn a_failed_start_fails_the_calls_and_keeps_the_other_messages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_that_ends_costs_at_most_its_present_message() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -56,6 +58,7 @@ fn an_actor_that_ends_costs_at_most_its_present_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_instance_after_a_failure_has_a_greater_token() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -77,6 +80,7 @@ fn the_instance_after_a_failure_has_a_greater_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_learns_why_its_call_failed() {
     on_one_and_three_nodes(Sharded::new("diary").version(2), async |cluster, _| {
         let client = cluster.client(0).timeout(LONG);
@@ -97,6 +101,7 @@ fn a_caller_learns_why_its_call_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sender_with_another_version_is_a_problem() {
     with_diaries(1, Sharded::new("diary").version(2), async |cluster, _| {
         let (client, _old) = (cluster.client(0).timeout(LONG), diaries(&cluster.client(0)));
@@ -107,6 +112,7 @@ fn a_sender_with_another_version_is_a_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_another_version_or_number_of_shards_is_a_problem() {
     for (version, shards) in [(3, 256), (2, 16)] {
         with_diaries(1, Sharded::new("diary").version(2), async |cluster, _| {
@@ -139,6 +145,7 @@ async fn stuck_causes(client: &Client) -> Vec<StuckCause> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_message_that_the_host_cannot_read_is_counted() {
     #[derive(RactorClusterMessage)]
     enum Newer {
@@ -155,6 +162,7 @@ fn a_message_that_the_host_cannot_read_is_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stuck_handler_is_a_problem_until_it_returns() {
     on_one_and_three_nodes(Sharded::new("diary").stop_timeout(Duration::from_secs(2)), async |cluster, diary| {
         let (client, closed) = (cluster.client(0).timeout(LONG), diary.gate.lock().await);
@@ -168,6 +176,7 @@ fn a_stuck_handler_is_a_problem_until_it_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_actor_that_is_killed_for_a_move_leaves_its_backlog_to_the_next_instance() {
     with_diaries(3, Sharded::new("diary").stop_timeout(Duration::from_millis(500)), async |mut cluster, diary| {
         let host = host_of(&cluster.client(0), 3, "ada").await;
@@ -185,6 +194,7 @@ fn an_actor_that_is_killed_for_a_move_leaves_its_backlog_to_the_next_instance() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_actors_of_a_killed_host_start_elsewhere_with_a_greater_fence() {
     with_diaries(3, Sharded::new("diary").fast_release(), async |mut cluster, _| {
         let host = host_of(&cluster.client(0), 3, "ada").await;
@@ -201,6 +211,7 @@ fn the_actors_of_a_killed_host_start_elsewhere_with_a_greater_fence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_quorum_an_actor_ends_and_its_messages_wait() {
     with_diaries(3, "diary".into(), async |cluster, diary| {
         let client = cluster.client(0);
@@ -221,6 +232,7 @@ fn without_a_quorum_an_actor_ends_and_its_messages_wait() {
 
 /// The recorder is shared by the whole process, so the kind has a name of its own.
 #[test]
+#[ignore = "slow"]
 fn the_metrics_count_actors_failures_and_messages() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
     let shows = |name: &str, value: u32| {

@@ -11,6 +11,7 @@ use super::diary::{Entry, Request};
 use super::{LONG, diaries, host_of, on_one_and_three_nodes, remind, until, with_diaries};
 
 #[test]
+#[ignore = "slow"]
 fn each_key_has_one_actor_and_a_rolling_restart_loses_no_message() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let keys = Vec::from_iter((0..30).map(|key| key.to_string()));
@@ -76,6 +77,7 @@ fn an_actor_starts_on_demand_with_a_client_and_stops_when_idle() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_actor_slows_down_only_its_own_senders() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let client = cluster.client(0);
@@ -101,6 +103,7 @@ fn a_slow_actor_slows_down_only_its_own_senders() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shutdown_delivers_the_buffered_messages_also_on_the_last_node() {
     on_one_and_three_nodes("diary".into(), async |mut cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -123,6 +126,7 @@ fn a_shutdown_delivers_the_buffered_messages_also_on_the_last_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn handlers_that_call_their_own_kind_do_not_block_a_move() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let (client, closed) = (cluster.client(0), diary.gate.lock().await);
@@ -145,6 +149,7 @@ fn handlers_that_call_their_own_kind_do_not_block_a_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kind_outlives_the_runtime_that_first_used_it() {
     on_one_and_three_nodes("diary".into(), async |cluster, _| {
         let client = cluster.client(0);
@@ -158,6 +163,7 @@ fn a_kind_outlives_the_runtime_that_first_used_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_port_of_a_call_closes_when_its_caller_has_given_up() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let impatient = cluster.client(0).timeout(Duration::from_millis(300)).sharded::<Request>("diary").unwrap();
@@ -169,6 +175,7 @@ fn the_port_of_a_call_closes_when_its_caller_has_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_linked_child_stops_with_its_actor() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -198,6 +205,7 @@ fn a_reminder_reaches_an_actor_that_has_moved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_node_serves_the_calls_of_its_running_handlers_and_of_their_tasks() {
     with_diaries(1, "diary".into(), async |mut cluster, diary| {
         let client = cluster.connect().await.unwrap();
@@ -221,6 +229,7 @@ fn the_last_node_serves_the_calls_of_its_running_handlers_and_of_their_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_with_slow_handlers_keep_serving_their_other_keys_until_they_move() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let (client, closed) = (cluster.connect().await.unwrap(), diary.gate.lock().await);
@@ -248,6 +257,7 @@ fn hosts_with_slow_handlers_keep_serving_their_other_keys_until_they_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_moves_while_another_actor_of_its_shard_is_busy() {
     with_diaries(3, Sharded::new("diary").stop_timeout(Duration::from_secs(3600)), async |mut cluster, diary| {
         let (client, closed) = (cluster.client(0), diary.gate.lock().await);

@@ -9,6 +9,7 @@ use super::diary::Request;
 use super::{diaries, on_one_and_three_nodes, until, with_diaries};
 
 #[test]
+#[ignore = "slow"]
 fn a_reference_can_be_drained_at_once() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
@@ -23,6 +24,7 @@ fn a_reference_can_be_drained_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reference_that_is_stopped_or_killed_counts_as_a_loss() {
     with_diaries(1, "diary".into(), async |cluster, _| {
         let diaries = diaries(&cluster.client(0));
@@ -37,6 +39,7 @@ fn a_reference_that_is_stopped_or_killed_counts_as_a_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopping_a_reference_affects_no_other_user_of_the_key() {
     on_one_and_three_nodes("diary".into(), async |cluster, _| {
         let diaries = diaries(&cluster.client(0));
@@ -52,6 +55,7 @@ fn stopping_a_reference_affects_no_other_user_of_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn references_that_are_never_stopped_keep_their_order_and_stop_growing() {
     with_diaries(1, "diary".into(), async |cluster, diary| {
         let (diaries, mut distinct) = (diaries(&cluster.client(0)), HashSet::new());

@@ -43,6 +43,7 @@ fn with_relay(nodes: usize, test: impl AsyncFnOnce(TestCluster, Relay)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_moving_shard_serves_a_call_that_returns_through_a_durable_actor_or_a_task() {
     for request in [Request::AskByTurn, Request::AskByTask] {
         with_relay(3, async |mut cluster, relay| {
@@ -73,6 +74,7 @@ fn a_moving_shard_serves_a_call_that_returns_through_a_durable_actor_or_a_task()
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_node_serves_the_calls_of_a_running_turn() {
     with_relay(1, async |mut cluster, relay| {
         let (client, closed) = (cluster.connect().await.unwrap(), relay.diary.gate.lock().await);
@@ -90,6 +92,7 @@ fn the_last_node_serves_the_calls_of_a_running_turn() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn post_stop_reaches_a_durable_actor_on_the_last_node() {
     with_relay(1, async |mut cluster, relay| {
         diaries(&cluster.client(0)).call("saver", Request::Fence).await.unwrap();

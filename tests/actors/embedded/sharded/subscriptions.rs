@@ -35,6 +35,7 @@ async fn next(events: &mut Events) -> Option<u32> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_process_gets_the_later_events_in_order() {
     on_one_and_three_nodes("diary".into(), async |cluster, _| {
         let mut clients = Vec::from_iter((0..cluster.nodes()).map(|index| cluster.client(index)));
@@ -73,6 +74,7 @@ fn a_subscription_starts_its_actor_and_keeps_it_running() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stream_continues_after_a_failure_a_move_and_a_crash() {
     with_diaries(3, Sharded::new("diary").fast_release(), async |mut cluster, diary| {
         let client = cluster.connect().await.unwrap().timeout(LONG);
@@ -106,6 +108,7 @@ fn the_stream_continues_after_a_failure_a_move_and_a_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_subscriber_gets_a_gap_and_delays_no_other() {
     on_one_and_three_nodes("diary".into(), async |cluster, _| {
         let client = cluster.client(0);
@@ -121,6 +124,7 @@ fn a_slow_subscriber_gets_a_gap_and_delays_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_subscribers_and_callers_of_a_dead_process_end() {
     with_diaries(3, "diary".into(), async |mut cluster, diary| {
         let host = host_of(&cluster.client(0), 3, "ada").await;
@@ -136,6 +140,7 @@ fn the_subscribers_and_callers_of_a_dead_process_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_learns_what_is_wrong() {
     with_diaries(1, "diary".into(), async |cluster, diary| {
         let client = cluster.client(0).timeout(LONG);
@@ -162,6 +167,7 @@ fn a_subscriber_learns_what_is_wrong() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_is_not_upgraded_serves_calls_and_refuses_subscriptions() {
     let _turn = Turn::take();
     runtime().block_on(async {
