@@ -1,31 +1,31 @@
 //! Mailboxes that hand messages in batches to a node's own actors. They are unrelated to the mailboxes of durable
 //! actors.
 //!
-//! Sending a ractor message costs more than most steps of a state machine. So the actor receives only one ractor
-//! message, `Serve`, whose handler never returns: it loops over a list of messages that this module manages. Senders
-//! append to the list, and the first of them wakes the actor, which takes the whole list. Work that a batch needs only
-//! once, such as sending the gathered messages of the links, follows at the end of the batch.
+//! A ractor message costs as much as most steps of a state machine. So senders append their messages to a list, and only
+//! the first of them *announces* the list with a ractor message, [`Batch`]. Its handler takes the whole list and returns
+//! when it has handled it. Work that a batch needs only once, such as sending the gathered messages of the links, follows
+//! at the end of the batch.
 //!
-//! A thread can opt into *gathering* with `gather_calls_of_this_thread`. Its sends then wake the actor only after the
-//! thread's other ready tasks have run, so that their messages form one batch.
+//! A thread can opt into *gathering* with `gather_calls_of_this_thread`. Its messages are then announced only after the
+//! thread's other ready tasks have run, so that they form one batch.
 //!
 //! # Invariants
 //!
 //! * Messages are handled in the order in which they were sent.
 //! * No timer delays a message. A batch contains what has arrived while the actor or the sender was busy.
 //! * After [`BATCH_MAX`] messages, the other tasks of the thread get their turn.
-//! * Only a kill or a panic ends the actor. A supervisor that stops kills its children.
+//! * ractor's `stop` lets the running handler finish, and `kill` also interrupts it between two batches. After `drain`,
+//!   the actor refuses new messages, and handles all that it has accepted.
 //! * When the actor has ended, all its messages are dropped. So no caller waits for a response that cannot come.
 
 use std::cell::Cell;
-use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::mem;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::{AtomicIsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus};
 
 use crate::supervisor::child_name;
 
@@ -45,65 +45,68 @@ pub(crate) trait Recipient: Send + 'static {
 
 /// The sending end of a mailbox. Cheap to clone.
 pub(crate) struct MailboxSender<M> {
-    waiting: Arc<QueuedMessages<M>>,
+    actor: ActorRef<Batch>,
+    mailbox: Arc<Mailbox<M>>,
 }
 
 impl<M: Send + 'static> MailboxSender<M> {
     /// Starts an actor under this supervisor, and returns its mailbox.
     pub(crate) async fn spawn<R: Recipient<Message = M>>(recipient: R, supervisor: ActorCell) -> Self {
-        let waiting = Arc::new(QueuedMessages(Mutex::new(Some(MailboxQueue {
-            messages: Vec::new(),
-            is_woken: false,
-            waker: None,
-        }))));
-        let state = RecipientState { recipient: Box::new(recipient), waiting: waiting.clone(), taken: Vec::new() };
+        let queue = Mutex::new(Some(MailboxQueue { messages: Vec::new(), is_announced: false }));
+        let mailbox = Arc::new(Mailbox { queue, announcements: AtomicIsize::new(0) });
+        let state = RecipientState { recipient: Box::new(recipient), mailbox: mailbox.clone(), taken: Vec::new() };
         let name = child_name(&supervisor, R::NAME);
         let spawned = Actor::spawn_linked(Some(name), Batching(PhantomData), state, supervisor).await;
         let (actor, _) = spawned.expect("the name is unique, and the start cannot fail");
-        // If the actor has ended already, its state closes the mailbox.
-        let _ = actor.cast(Serve);
-        Self { waiting }
+        Self { actor, mailbox }
     }
 
-    /// Adds a message. Returns false, and drops the message, if the actor has ended.
+    /// Adds a message. Returns false, and drops the message, if the actor drains or has ended.
     pub(crate) fn send(&self, message: M) -> bool {
-        let mut waiting = self.waiting.0.lock();
-        let Some(queue) = waiting.as_mut() else { return false };
+        if self.actor.get_status() >= ActorStatus::Draining {
+            return false;
+        }
+        let mut locked = self.mailbox.queue.lock();
+        let Some(queue) = locked.as_mut() else { return false };
         queue.messages.push(message);
         if !is_gathering() || queue.messages.len() >= GATHERED_MAX {
-            Self::wake(waiting);
+            self.announce(locked);
         } else if queue.messages.len() == 1 {
-            // The first gathered message spawns a task that wakes the actor. Tokio runs this new task after all tasks
-            // that are ready, so they can add their messages first.
-            drop(waiting);
-            let wake = WakeOnDrop(self.clone());
-            tokio::spawn(async move { drop(wake) });
+            // The first gathered message spawns a task that announces it. Tokio runs this new task after all tasks that
+            // are ready, so they can add their messages first.
+            drop(locked);
+            let announcement = AnnounceOnDrop(self.clone());
+            tokio::spawn(async move { drop(announcement) });
         }
         true
     }
 
-    fn wake(mut waiting: MutexGuard<'_, Option<MailboxQueue<M>>>) {
-        let Some(queue) = waiting.as_mut().filter(|queue| !queue.messages.is_empty()) else { return };
-        queue.is_woken = true;
-        if let Some(waker) = queue.waker.take() {
-            drop(waiting);
-            waker.wake();
+    fn announce(&self, mut locked: MutexGuard<'_, Option<MailboxQueue<M>>>) {
+        let Some(queue) = locked.as_mut() else { return };
+        if queue.is_announced || queue.messages.is_empty() {
+            return;
+        }
+        queue.is_announced = true;
+        // The cast may wake the actor's thread, which needs the lock immediately.
+        drop(locked);
+        if self.actor.cast(Batch).is_ok() {
+            self.mailbox.announcements.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 impl<M> Clone for MailboxSender<M> {
     fn clone(&self) -> Self {
-        Self { waiting: self.waiting.clone() }
+        Self { actor: self.actor.clone(), mailbox: self.mailbox.clone() }
     }
 }
 
-/// Wakes an actor at the end of a task, even if the runtime stops before the task runs.
-struct WakeOnDrop<M: Send + 'static>(MailboxSender<M>);
+/// Announces the gathered messages at the end of a task, even if the runtime stops before the task runs.
+struct AnnounceOnDrop<M: Send + 'static>(MailboxSender<M>);
 
-impl<M: Send + 'static> Drop for WakeOnDrop<M> {
+impl<M: Send + 'static> Drop for AnnounceOnDrop<M> {
     fn drop(&mut self) {
-        MailboxSender::wake(self.0.waiting.0.lock());
+        self.0.announce(self.0.mailbox.queue.lock());
     }
 }
 
@@ -122,35 +125,24 @@ thread_local! {
     static IS_GATHERING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The messages that the actor has not taken yet, or `None` after its end.
-struct QueuedMessages<M>(Mutex<Option<MailboxQueue<M>>>);
+/// The data that an actor shares with its senders.
+struct Mailbox<M> {
+    /// The messages that the actor has not taken yet, or `None` after its end.
+    queue: Mutex<Option<MailboxQueue<M>>>,
+    /// The number of [`Batch`] messages in ractor's queue. It is negative while the handler is ahead of a sender.
+    announcements: AtomicIsize,
+}
 
 struct MailboxQueue<M> {
     messages: Vec<M>,
-    /// True if the actor was woken for these messages.
-    is_woken: bool,
-    /// The waker of the actor, while it waits.
-    waker: Option<Waker>,
+    /// True if a sender has cast a [`Batch`] for these messages, or is about to.
+    is_announced: bool,
 }
 
-impl<M> QueuedMessages<M> {
-    /// Swaps the queued messages with the empty list `taken`, as soon as the actor has been woken for them.
-    fn poll_take(&self, cx: &Context<'_>, taken: &mut Vec<M>) -> Poll<()> {
-        let mut waiting = self.0.lock();
-        let queue = waiting.as_mut().expect("the queue ends with the actor");
-        if !mem::take(&mut queue.is_woken) {
-            queue.waker = Some(cx.waker().clone());
-            return Poll::Pending;
-        }
-        mem::swap(&mut queue.messages, taken);
-        Poll::Ready(())
-    }
-}
+/// The ractor message that tells the actor to handle the messages in its mailbox.
+struct Batch;
 
-/// Tells the actor to serve its mailbox until it is killed.
-struct Serve;
-
-impl ractor::Message for Serve {}
+impl ractor::Message for Batch {}
 
 /// The actor. Its data is in [`RecipientState`].
 struct Batching<R>(PhantomData<fn() -> R>);
@@ -159,20 +151,20 @@ struct RecipientState<R: Recipient> {
     /// Without the box, an unoptimised build has a copy of the recipient in each of the many stack frames that start an
     /// actor.
     recipient: Box<R>,
-    waiting: Arc<QueuedMessages<R::Message>>,
+    mailbox: Arc<Mailbox<R::Message>>,
     /// The messages that are being handled. This list is swapped with the queue's list, so neither is allocated again.
     taken: Vec<R::Message>,
 }
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<R: Recipient> Actor for Batching<R> {
-    type Msg = Serve;
+    type Msg = Batch;
     type State = RecipientState<R>;
     type Arguments = RecipientState<R>;
 
     async fn pre_start(
         &self,
-        _: ActorRef<Serve>,
+        _: ActorRef<Batch>,
         state: RecipientState<R>,
     ) -> Result<RecipientState<R>, ActorProcessingErr> {
         Ok(state)
@@ -180,34 +172,64 @@ impl<R: Recipient> Actor for Batching<R> {
 
     async fn handle(
         &self,
-        _: ActorRef<Serve>,
-        _: Serve,
+        _: ActorRef<Batch>,
+        _: Batch,
         state: &mut RecipientState<R>,
     ) -> Result<(), ActorProcessingErr> {
-        let RecipientState { recipient, waiting, taken } = state;
-        loop {
-            poll_fn(|cx| waiting.poll_take(cx, taken)).await;
-            let mut messages = taken.drain(..);
-            loop {
-                messages.by_ref().take(BATCH_MAX).for_each(|message| recipient.handle(message));
-                recipient.end_batch();
-                if messages.len() == 0 {
-                    break;
-                }
-                tokio::task::yield_now().await;
-            }
-            drop(messages);
-            taken.shrink_to(CAPACITY_KEPT);
-            // A mailbox that is never empty must not starve the other tasks.
-            tokio::task::coop::consume_budget().await;
+        state.take_messages();
+        state.handle_taken().await;
+        Ok(())
+    }
+
+    async fn post_stop(&self, _: ActorRef<Batch>, state: &mut RecipientState<R>) -> Result<(), ActorProcessingErr> {
+        let rest = state.mailbox.close();
+        // Only `stop` overtakes an announcement, and then its messages are dropped. Otherwise the rest are accepted
+        // messages whose announcement came too late for ractor, and `drain` must not lose them.
+        if !rest.is_empty() && state.mailbox.announcements.load(Ordering::Relaxed) <= 0 {
+            state.taken = rest;
+            state.handle_taken().await;
         }
+        Ok(())
+    }
+}
+
+impl<R: Recipient> RecipientState<R> {
+    fn take_messages(&mut self) {
+        self.mailbox.announcements.fetch_sub(1, Ordering::Relaxed);
+        let mut locked = self.mailbox.queue.lock();
+        let queue = locked.as_mut().expect("the queue ends with the actor");
+        queue.is_announced = false;
+        mem::swap(&mut queue.messages, &mut self.taken);
+    }
+
+    async fn handle_taken(&mut self) {
+        let Self { recipient, taken, .. } = self;
+        let mut messages = taken.drain(..);
+        loop {
+            messages.by_ref().take(BATCH_MAX).for_each(|message| recipient.handle(message));
+            recipient.end_batch();
+            if messages.len() == 0 {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        drop(messages);
+        taken.shrink_to(CAPACITY_KEPT);
     }
 }
 
 impl<R: Recipient> Drop for RecipientState<R> {
     fn drop(&mut self) {
-        // The messages are dropped after the lock is released, because dropping one takes the lock of its link.
-        let _unhandled = self.waiting.0.lock().take();
+        // ractor skips `post_stop` after a kill or a panic.
+        drop(self.mailbox.close());
+    }
+}
+
+impl<M> Mailbox<M> {
+    /// Refuses all further messages, and returns the queued ones. They must not be dropped under the lock, because
+    /// dropping one takes the lock of its link.
+    fn close(&self) -> Vec<M> {
+        self.queue.lock().take().map_or_else(Vec::new, |queue| queue.messages)
     }
 }
 
@@ -271,7 +293,7 @@ mod tests {
     async fn a_gathering_thread_wakes_the_actor_after_its_other_ready_tasks() {
         let (mailbox, mut batches) = recorded(supervisor().await).await;
         gather_calls_of_this_thread();
-        let is_woken = || mailbox.waiting.0.lock().as_ref().unwrap().is_woken;
+        let is_woken = || mailbox.mailbox.queue.lock().as_ref().unwrap().is_announced;
         (1..GATHERED_MAX).for_each(|number| assert!(mailbox.send(number) && !is_woken()));
         assert_eq!(batches.recv().await, Some((1..GATHERED_MAX).collect()));
         assert!((0..GATHERED_MAX).all(|number| mailbox.send(number)) && is_woken(), "a full batch does not wait");
@@ -302,6 +324,60 @@ mod tests {
         mailbox.send(Again(mailbox.clone(), MANY));
         assert_eq!(heard.recv().await, Some(MANY));
         assert!(heard.len() < MANY);
+    }
+
+    #[tokio::test]
+    async fn a_stop_drops_the_messages_that_wait() {
+        let (mailbox, mut batches) = recorded(supervisor().await).await;
+        mailbox.send(1);
+        assert_eq!(batches.recv().await, Some(vec![1]));
+        mailbox.send(2);
+        mailbox.actor.stop_and_wait(None, None).await.expect("the handler has returned");
+        assert!(!mailbox.send(3));
+        assert_eq!(batches.recv().await, None);
+    }
+
+    #[tokio::test]
+    async fn a_stop_lets_the_handler_finish_and_a_kill_interrupts_it() {
+        /// Runs its messages, so that a test can end the actor from within the handler.
+        struct Runner;
+
+        impl Recipient for Runner {
+            type Message = Box<dyn FnOnce() + Send>;
+            const NAME: &'static str = "runner";
+
+            fn handle(&mut self, message: Self::Message) {
+                message();
+            }
+
+            fn end_batch(&mut self) {}
+        }
+
+        for is_killed in [false, true] {
+            let mailbox = MailboxSender::spawn(Runner, supervisor().await).await;
+            let actor = mailbox.actor.clone();
+            for _ in 0..BATCH_MAX {
+                let actor = actor.clone();
+                mailbox.send(Box::new(move || if is_killed { actor.kill() } else { actor.stop(None) }));
+            }
+            let (second_batch, handled) = oneshot::channel();
+            mailbox.send(Box::new(move || second_batch.send(()).expect("the test waits")));
+            assert_eq!(handled.await.is_err(), is_killed);
+            actor.wait(None).await.expect("there is no timeout");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_drain_handles_the_accepted_messages_and_refuses_others() {
+        for is_gathered in [false, true] {
+            let (mailbox, mut batches) = recorded(supervisor().await).await;
+            IS_GATHERING.set(is_gathered);
+            assert!(mailbox.send(1) && mailbox.send(2));
+            mailbox.actor.drain().expect("it runs");
+            assert!(!mailbox.send(3));
+            assert_eq!(batches.recv().await, Some(vec![1, 2]));
+            assert_eq!(batches.recv().await, None);
+        }
     }
 
     #[tokio::test]

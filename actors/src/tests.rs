@@ -251,11 +251,18 @@ async fn two_supervisors_with_the_same_node_id_have_different_names() {
 #[tokio::test]
 async fn the_end_of_any_actor_stops_the_node_and_names_the_actor() {
     for actor in ACTORS {
-        let (_hub, nodes) = cluster(1).await;
-        let name = format!("{}/{actor}", supervisor_name(&nodes[0]));
-        registry::where_is(name.clone()).expect("it runs").kill();
-        let why = tokio::time::timeout(TIMEOUT, nodes[0].fatal()).await.expect("the node is told");
-        assert!(why.starts_with(&format!("actor {name} ended")), "{why}");
+        for reason in ["killed", "a test", "Drained"] {
+            let (_hub, nodes) = cluster(1).await;
+            let name = format!("{}/{actor}", supervisor_name(&nodes[0]));
+            let cell = registry::where_is(name.clone()).expect("it runs");
+            match reason {
+                "killed" => cell.kill(),
+                "Drained" => cell.drain().expect("it runs"),
+                _ => cell.stop(Some(reason.into())),
+            }
+            let why = tokio::time::timeout(TIMEOUT, nodes[0].fatal()).await.expect("the node is told");
+            assert_eq!(why, format!("actor {name} ended: {reason}"));
+        }
     }
 }
 
