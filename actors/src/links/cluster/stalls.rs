@@ -44,6 +44,10 @@ struct LinkProgress {
 pub(super) async fn run(shared: Arc<SharedLinkState>, limit: Duration) {
     let mut known: BTreeMap<NodeId, LinkProgress> = BTreeMap::new();
     loop {
+        if shared.targets.lock().is_empty() {
+            known.clear();
+            wait_for_target(&shared).await;
+        }
         sleep(limit / CHECKS).await;
         // The node of a target is the one that should be at its address, or else the one that last responded there.
         let nodes: Vec<NodeId> = shared.targets.lock().values().filter_map(|it| it.expected.or(it.found)).collect();
@@ -65,6 +69,13 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, limit: Duration) {
             }
         }
     }
+}
+
+/// Waits until this process dials any address. A node that is alone has no links to check.
+async fn wait_for_target(shared: &SharedLinkState) {
+    let mut changes = shared.changes.subscribe();
+    let has_target = || !shared.targets.lock().is_empty();
+    while !has_target() && changes.changed().await.is_ok() {}
 }
 
 impl LinkProgress {

@@ -9,6 +9,8 @@ use super::*;
 async fn a_forgotten_connection_is_replaced_before_it_is_closed() {
     let ((a, mut inbox_a), (b, mut inbox_b)) = (start(identity(1)).await, start(identity(2)).await);
     a.replace_stalled_links(&tenure_protocol::Profile::DEV);
+    // The check begins without a target, so the first target must wake it.
+    tokio::task::yield_now().await;
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     a.set_targets(vec![DialTarget { addr: proxy.local_addr().unwrap(), node: None }]);
     let (accepted, mut connections) = mpsc::unbounded_channel();
