@@ -17,14 +17,19 @@ use tenure_api::diagnostic::Diagnostic;
 use tenure_sdk::client::ClientInternals as _;
 use tenure_sdk::error::Error;
 use tenure_state::Query;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::stale;
 use crate::http::HttpState;
 
-/// The channel that tells the waiting requests of a node about each failed check.
+/// The connection between the waiting requests of a node and its checks for outages.
 #[derive(Default)]
-pub(crate) struct Outages(watch::Sender<Option<Diagnostic>>);
+pub(crate) struct Outages {
+    /// Tells the waiting requests about each failed check. It is closed while no request waits.
+    failures: watch::Sender<Option<Diagnostic>>,
+    /// Notified when a request begins to wait.
+    new_wait: Notify,
+}
 
 impl HttpState {
     /// Returns a future that completes with the cause when this node next fails to reach a master.
@@ -32,7 +37,8 @@ impl HttpState {
         if stale::is_requested(headers) {
             return pending().boxed();
         }
-        let mut checks = self.outages.0.subscribe();
+        let mut checks = self.outages.failures.subscribe();
+        self.outages.new_wait.notify_one();
         async move {
             let why = checks.changed().await.ok().and_then(|()| checks.borrow().clone());
             match why {
@@ -63,15 +69,18 @@ pub(crate) async fn detect(state: HttpState) {
     // The time is enough for an ordinary election, which should end no wait.
     let timeout = (client.profile().election_timeout * 4).max(TIMEOUT_MIN);
     let client = client.timeout(timeout);
+    let Outages { failures, new_wait } = &state.outages;
     loop {
+        while failures.is_closed() {
+            new_wait.notified().await;
+        }
         tokio::time::sleep(CHECK_EVERY).await;
-        // The channel is closed while it has no receiver, which means that no request is waiting.
-        if state.outages.0.is_closed() || state.node.status().await.is_some_and(|status| status.master_fresh) {
+        if failures.is_closed() || state.node.status().await.is_some_and(|status| status.master_fresh) {
             continue;
         }
         // The key does not matter. The read only tests for a quorum.
         if let Err(Error::NoQuorum { waited, .. }) = client.read(Query::Get(String::new())).await {
-            state.outages.0.send_replace(Some(state.no_quorum(waited).await));
+            failures.send_replace(Some(state.no_quorum(waited).await));
         }
     }
 }
