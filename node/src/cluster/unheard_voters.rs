@@ -6,53 +6,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tenure_actors::{KnownMaster, StatusReader, Traces};
-use tenure_membership::Membership;
+use tenure_actors::links::Peer;
+use tenure_membership::View;
 use tenure_protocol::effects::Role;
+use tenure_protocol::replica::Status;
 use tenure_protocol::{Incarnation, NodeId};
-use tokio::sync::watch;
-
-use crate::cluster::alarms::Alarms;
 
 /// One process of a voter. An alarm does not apply to the voter's next process, so a voter that restarts immediately
 /// counts as up.
 pub(crate) type VoterProcess = (NodeId, Incarnation);
 
-/// Keeps [`Alarms::unheard_voters`] up to date, as long as the node runs.
-pub(crate) async fn watch(
-    status_reader: StatusReader,
-    mut mastership: watch::Receiver<KnownMaster>,
-    membership: Membership,
-    traces: Traces,
-    alarms: watch::Sender<Alarms>,
-) {
-    let publish = |found: BTreeSet<VoterProcess>| {
-        alarms.send_if_modified(|known| std::mem::replace(&mut known.unheard_voters, found) != known.unheard_voters);
-    };
-    while mastership.wait_for(|known| known.role == Role::Leader).await.is_ok() {
-        let mut unheard = Unheard::default();
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            let Some(status) = status_reader.status().await.filter(|status| status.role == Role::Leader) else { break };
-            let process = |voter: &NodeId| {
-                let listed = membership.members().members.get(voter).map(|member| member.incarnation);
-                let linked = traces.links().into_iter().find(|peer| peer.node == *voter).map(|peer| peer.incarnation);
-                // Gossip and the links (from `traces`) each know an incarnation of the voter, and the newer one counts.
-                // If UDP is blocked, only the link shows the current process.
-                Some((*voter, listed.max(linked)?))
-            };
-            let missing = status.voters.iter().filter(|voter| !status.heard.contains(voter)).filter_map(process);
-            publish(unheard.update(Instant::now(), missing));
-        }
-        publish(BTreeSet::new());
-    }
-}
-
 /// The voters that had not responded at the last check, each with the time since which every check has found that.
 #[derive(Default)]
-struct Unheard(BTreeMap<VoterProcess, Instant>);
+pub(super) struct Unheard(BTreeMap<VoterProcess, Instant>);
 
 impl Unheard {
+    /// Checks the voters, and returns those to report. Only a leader reports any.
+    pub(super) fn check(&mut self, status: &Status, view: &View, links: &[Peer]) -> BTreeSet<VoterProcess> {
+        let process = |voter: &NodeId| {
+            let listed = view.members.get(voter).map(|member| member.incarnation);
+            let linked = links.iter().find(|peer| peer.node == *voter).map(|peer| peer.incarnation);
+            // Gossip and the links each know an incarnation of the voter, and the newer one counts. If UDP is blocked,
+            // only the link shows the current process.
+            Some((*voter, listed.max(linked)?))
+        };
+        let is_missing = |voter: &&NodeId| status.role == Role::Leader && !status.heard.contains(voter);
+        self.update(Instant::now(), status.voters.iter().filter(is_missing).filter_map(process))
+    }
+
     /// Records the voters that have not responded at this check, and returns those that have been missing for
     /// [`GRACE`].
     fn update(&mut self, now: Instant, missing: impl IntoIterator<Item = VoterProcess>) -> BTreeSet<VoterProcess> {
@@ -60,9 +41,6 @@ impl Unheard {
         self.0.iter().filter(|(_, since)| now >= **since + GRACE).map(|(voter, _)| *voter).collect()
     }
 }
-
-/// The pause between two checks.
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time that a voter has for its first response after its start, or after an election.
 const GRACE: Duration = Duration::from_secs(5);

@@ -64,7 +64,7 @@ use crate::cluster::node_access::{NodeAccess, NodeIdentity};
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::self_check::SelfCheck;
-use crate::cluster::{gossip, joining, member_file, secrets, unheard_voters, waiting};
+use crate::cluster::{gossip, joining, member_file, secrets, waiting};
 use crate::files::history::ClusterHistory;
 use crate::files::peers::Peers;
 use crate::files::store::Store;
@@ -286,14 +286,6 @@ impl Node {
             );
         }
         service_thread.spawn("the checks of the disk and the certificate", alarm_checks);
-        let voter_checks = unheard_voters::watch(
-            node_runtime.probe(),
-            node_runtime.mastership(),
-            membership.clone(),
-            node_runtime.traces(),
-            alarm_sender.clone(),
-        );
-        service_thread.spawn("the checks of the voters", voter_checks);
         let tag_updates =
             gossip::publish_tags(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
         service_thread.spawn("the update of the gossip tags", tag_updates);

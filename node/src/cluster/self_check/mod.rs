@@ -6,8 +6,9 @@
 //! While the disk hangs, the node also stops accepting tasks that run a program (*commands*), because they need files
 //! on that disk.
 //!
-//! `run` combines two checks. `NetworkCheck` looks at the links and at gossip. `SlownessCheck` looks at the store's
-//! commit times, and at how late this loop's own timer fires, which reveals an overloaded process.
+//! `run` combines three checks. `NetworkCheck` looks at the links and at gossip. `SlownessCheck` looks at the store's
+//! commit times, and at how late this loop's own timer fires, which reveals an overloaded process. On the leader,
+//! `Unheard` looks for voters that do not respond.
 //!
 //! # Invariants
 //!
@@ -35,6 +36,7 @@ use crate::cluster::alarms::Alarms;
 use crate::cluster::member_tags::name_in;
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::symptoms::{SlowDisk, Symptoms};
+use crate::cluster::unheard_voters::Unheard;
 
 /// The parts of a node that the check reads and writes.
 pub(crate) struct SelfCheck {
@@ -57,6 +59,7 @@ impl SelfCheck {
     /// Checks at intervals, as long as the node runs.
     pub(crate) async fn run(self) {
         let (mut slowness, mut network) = (SlownessCheck::new(&self.profile), NetworkCheck::new(self.profile));
+        let mut unheard = Unheard::default();
         let mut published_at: Option<Instant> = None;
         let mut stops_commands = false;
         let mut other_histories = Vec::new();
@@ -70,7 +73,10 @@ impl SelfCheck {
             let (view, links, troubles) = (self.membership.members(), self.traces.links(), self.traces.troubles());
             let (mut symptoms, without_gossip) =
                 network.update(&Observation { status: &status, view: &view, links: &links, troubles: &troubles });
+            let voters = unheard.check(&status, &view, &links);
             drop(view);
+            self.alarms
+                .send_if_modified(|known| std::mem::replace(&mut known.unheard_voters, voters) != known.unheard_voters);
             if troubles.other_histories != other_histories {
                 other_histories = troubles.other_histories;
                 self.membership
