@@ -112,7 +112,8 @@ impl UdpDriver {
     /// Waits for a datagram until the next deadline. Then handles all datagrams that have arrived, at most
     /// [`DATAGRAMS_PER_ROUND_MAX`].
     fn receive(&mut self, buffer: &mut [u8], effects: &mut GossipEffects) {
-        let wait = self.engine.next_deadline().since(self.now()).min(LONGEST_WAIT);
+        let deadline = if self.engine.is_dormant() { Nanos::NEVER } else { self.engine.next_deadline() };
+        let wait = deadline.since(self.now()).min(LONGEST_WAIT);
         if !wait.is_zero() {
             // The timeout must not be zero: the standard library refuses it.
             let is_set = self.socket.set_read_timeout(Some(wait.max(SHORTEST_WAIT))).is_ok();

@@ -181,3 +181,18 @@ fn a_table_that_is_full_takes_nobody_in() {
     let size = engine.view().members.len();
     assert!((MAX_MEMBERS..MAX_MEMBERS + 25).contains(&size), "{size}");
 }
+
+#[test]
+fn only_an_engine_without_seeds_and_members_is_dormant() {
+    let (mut engine, mut effects) = (engine(1), GossipEffects::default());
+    assert!(!engine.is_dormant());
+    engine.step(Nanos(0), Input::Seeds(Vec::new()), &mut effects);
+    assert!(engine.is_dormant());
+
+    let addr = SocketAddr::from(([127, 0, 0, 1], 2));
+    let other = Identity { node: NodeId(2), incarnation: Incarnation(1), bump: 0, addr, link: addr };
+    let outcome = engine.foca.apply_many(std::iter::once(foca::Member::alive(other)), false, &mut engine.outbox);
+    outcome.expect("the member is valid");
+    engine.process_foca_changes(Nanos(0), &mut effects);
+    assert!(!engine.is_dormant());
+}
