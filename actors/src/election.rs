@@ -19,7 +19,7 @@ use std::time::Duration;
 use tenure_protocol::effects::{Event, LocalInput, MasterAuthority, Part, Role};
 use tenure_protocol::history::History;
 use tenure_protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
-use tenure_protocol::{ClusterId, Epoch, NodeId};
+use tenure_protocol::{ClusterId, Epoch, Nanos, NodeId};
 use tenure_security::audit;
 use tenure_state::{Outlook, State, WorkerList};
 use tokio::sync::{oneshot, watch};
@@ -30,6 +30,7 @@ use crate::fatal::Fatal;
 use crate::links::{Credit, Links};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Recipient;
+use crate::status_sampler::StatusSampler;
 use crate::task_history::HistoryFeed;
 use crate::tree_feed::TreeFeed;
 use crate::violations::Violations;
@@ -42,6 +43,8 @@ pub(crate) enum Message {
     Step(Input, Credit),
     /// Reads the status in one step.
     Status(oneshot::Sender<Status>),
+    /// Starts to take samples of the status, for as long as this node leads.
+    SampleStatus(StatusSampler),
     /// Reads the history that the links compare with the histories of other nodes.
     History(oneshot::Sender<History>),
     /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
@@ -108,6 +111,7 @@ pub(crate) struct ElectionActor {
     views: Views,
     /// The voters after the previous step, so that a change can be recorded in the audit log.
     voters: BTreeSet<NodeId>,
+    sampler: Option<StatusSampler>,
     tree_feed: Option<TreeFeed>,
     history_feed: Option<HistoryFeed>,
     archive: ArchiveHandle,
@@ -122,6 +126,10 @@ impl Recipient for ElectionActor {
             Message::Step(input, _credit) => self.step(input),
             // The caller may have stopped waiting.
             Message::Status(reply) => drop(reply.send(self.driver.machine.status(self.driver.outbound.clock().now()))),
+            Message::SampleStatus(sampler) => {
+                self.sampler = Some(sampler);
+                self.sample_status(self.driver.outbound.clock().now());
+            }
             Message::History(reply) => drop(reply.send(self.driver.machine.history())),
             Message::Stats(reply) => drop(reply.send(self.driver.machine.stats())),
             Message::Inspect(inspection) => {
@@ -178,7 +186,7 @@ impl ElectionActor {
         driver.machine.offload_above(HEAVY_COST);
         // Registers the counter with the value zero, so that monitoring sees the first won election as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
-        Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed, archive }
+        Self { driver, views, voters: BTreeSet::new(), sampler: None, tree_feed: None, history_feed, archive }
     }
 
     fn step(&mut self, input: Input) {
@@ -187,8 +195,12 @@ impl ElectionActor {
             self.driver.open_gate(seq);
         }
         let views = &self.views;
+        let mut stepped_at = Nanos(0);
         // `feed_tree` runs right after the step, before any of its effects is carried out.
-        let feed_tree = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
+        let feed_tree = |replica: &mut Replica, now| {
+            stepped_at = now;
+            self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
+        };
         let mut has_won = false;
         self.driver.step_and_look(input, feed_tree, |event| {
             has_won |= matches!(event, Event::Role { role: Role::Leader, .. });
@@ -207,6 +219,11 @@ impl ElectionActor {
             self.start_errand(errand);
         }
         self.note_voters();
+        self.sample_status(stepped_at);
+    }
+
+    fn sample_status(&mut self, now: Nanos) {
+        self.sampler.take_if(|sampler| !sampler.sample(&self.driver.machine, now));
     }
 
     /// Runs an errand, a long computation of the replica, on a new thread. Errands are rare, so no thread is kept for

@@ -26,6 +26,7 @@ mod node_runtime;
 mod outbound;
 mod remote;
 pub mod router;
+mod status_sampler;
 pub mod store;
 mod supervisor;
 pub mod task_history;
@@ -49,6 +50,7 @@ pub use node_runtime::{
     MembershipFeed, NodeRuntime, NoteFiles, Settings, StartError, StatusReader, Storage, Traces, Transport, WorkerFeed,
 };
 pub use remote::{Remote, RemoteSettings};
+pub use status_sampler::StatusObserver;
 pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
 pub use worker::{Executor, ResultReporter, WorkerLease};

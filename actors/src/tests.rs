@@ -227,6 +227,25 @@ async fn a_node_that_was_cut_off_for_long_is_sent_the_state() {
 }
 
 #[tokio::test]
+async fn a_leader_reports_its_status_until_it_loses_its_role() {
+    let (hub, nodes) = cluster(3).await;
+    put(&nodes[0], "k", "first").await;
+    let leader = master(&nodes).await;
+    let never = |_: Status| panic!("a follower takes no samples");
+    nodes[(leader + 1) % 3].probe().observe_while_leading(POLL, Box::new(never)).await;
+
+    let (probe, (samples, mut sampled)) = (nodes[leader].probe(), tokio::sync::mpsc::unbounded_channel());
+    let observer = move |status: Status| samples.send(status.revision).expect("the test listens");
+    let observing = tokio::spawn(async move { probe.observe_while_leading(POLL, Box::new(observer)).await });
+    let first = sampled.recv().await.expect("this node leads");
+    put(&nodes[0], "k", "second").await;
+    while sampled.recv().await.expect("this node leads") == first {}
+    hub.isolate(nodes[leader].node());
+    observing.await.expect("the leader steps down");
+    assert_ne!(status(&nodes[leader]).await.role, Role::Leader);
+}
+
+#[tokio::test]
 async fn each_node_of_a_process_has_its_own_named_actors_until_it_stops() {
     let (_hub, nodes) = cluster(3).await;
     for node in nodes {

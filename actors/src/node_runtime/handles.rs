@@ -18,6 +18,7 @@ use tokio::sync::{oneshot, watch};
 use crate::connector::{self, MemberUpdate};
 use crate::mailbox::MailboxSender;
 use crate::outbound::Outbound;
+use crate::status_sampler::{StatusObserver, StatusSampler};
 use crate::worker::Duty;
 use crate::{election, links};
 
@@ -68,6 +69,14 @@ impl StatusReader {
         let (reply, status) = oneshot::channel();
         self.election.send(election::Message::Status(reply));
         status.await.ok()
+    }
+
+    /// Passes the status to `observer` immediately, and then in the first step after each `interval`. Returns as soon as
+    /// this node does not lead. A node has only one observer, so a later call ends an earlier one.
+    pub async fn observe_while_leading(&self, interval: Duration, observer: StatusObserver) {
+        let (reader, ended) = oneshot::channel();
+        self.election.send(election::Message::SampleStatus(StatusSampler::new(interval, observer, reader)));
+        let _ = ended.await;
     }
 
     /// Returns the numbers for the metrics, read in one step. `None` if the node does not hold the log or has stopped.

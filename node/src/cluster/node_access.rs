@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tenure_actors::Inspection;
 use tenure_actors::links::cluster::FileExchange;
+use tenure_actors::{Inspection, StatusObserver};
 use tenure_api::diagnostic::Diagnostic;
 use tenure_api::types::{Secret, short};
 use tenure_protocol::effects::Part;
@@ -35,6 +35,10 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn client(&self) -> Client;
     /// Returns the node's view of the cluster, read atomically, or `None` if its control plane does not respond.
     fn status(&self) -> BoxFuture<'_, Option<Status>>;
+    /// Passes the status to an observer at about this interval, and returns as soon as this node does not lead.
+    fn observe_while_leading(&self, _: Duration, _: StatusObserver) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
     /// Returns the cluster's statistics for the metrics, or `None` if this node does not hold the log or its control
     /// plane does not respond.
     fn stats(&self) -> BoxFuture<'_, Option<Stats>>;

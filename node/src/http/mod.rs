@@ -179,7 +179,7 @@ impl HttpServer {
         let tcp = listening::serve(settings.listener, https, users, app, limits, budget.clone(), stopping.clone());
 
         // Three background loops run beside the listeners. They keep the fields of the same names up to date.
-        let masters = masters::watch(state.clone());
+        let masters = stopping.clone().run_until_cancelled_owned(masters::watch(state.clone()));
         let history = stopping.clone().run_until_cancelled_owned(history::record(state.clone()));
         let outages = stopping.clone().run_until_cancelled_owned(outages::detect(state.clone()));
 

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tenure_actors::links::LinkFault;
 use tenure_actors::links::cluster::FileExchange;
-use tenure_actors::{Inspection, KnownMaster, StatusReader, Traces};
+use tenure_actors::{Inspection, KnownMaster, StatusObserver, StatusReader, Traces};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::types::Secret;
 use tenure_membership::Membership;
@@ -100,6 +100,10 @@ impl NodeAccess for NodeInternals {
 
     fn status(&self) -> BoxFuture<'_, Option<Status>> {
         async { tokio::time::timeout(TIMEOUT, self.probe.status()).await.ok().flatten() }.boxed()
+    }
+
+    fn observe_while_leading(&self, interval: Duration, observer: StatusObserver) -> BoxFuture<'_, ()> {
+        self.probe.observe_while_leading(interval, observer).boxed()
     }
 
     fn stats(&self) -> BoxFuture<'_, Option<Stats>> {

@@ -5,6 +5,7 @@
 //! A *term* here is not Raft's term: if the node loses sight of a master for a while, one epoch has several terms.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
@@ -12,12 +13,14 @@ use parking_lot::Mutex;
 use tenure_api::cluster::status;
 use tenure_api::types::{Masters, PastMaster, Schema, millis};
 use tenure_protocol::access::NodeRequest;
-use tenure_protocol::effects::Part;
+use tenure_protocol::effects::{Part, Role};
+use tenure_protocol::replica::Status;
 use tenure_protocol::{Epoch, NodeId};
 
 use crate::cluster::node_access::name_of;
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::keys::revision_times::RevisionTimes;
 use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -54,26 +57,44 @@ async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<M
         began_ago_ms: ago(term.begin),
         ended_ago_ms: term.has_ended.then(|| ago(term.seen)),
     };
-    let masters = state.masters.terms.lock().iter().map(past).collect();
+    // The names are looked up outside the lock, because the thread of the actors takes it, too.
+    let terms = state.masters.terms.lock().clone();
+    let masters = terms.iter().map(past).collect();
     Ok(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) })
 }
 
-/// Records the masters and the times of revisions until the node stops.
+/// Records the masters and the times of revisions until the future is dropped.
+///
+/// A leader records its own status in its steps, which wakes no thread. Any other node is polled, because it takes no
+/// step when its master falls silent.
 pub(crate) async fn watch(state: HttpState) {
     loop {
         let status = state.node.status().await;
-        if let Some(status) = &status {
-            state.revision_times.lock().note(Instant::now(), status.revision);
+        record(&state.masters, &state.revision_times, status.as_ref());
+        if status.is_some_and(|status| status.role == Role::Leader) {
+            let (masters, revision_times) = (Arc::clone(&state.masters), Arc::clone(&state.revision_times));
+            let mut last_sample = Instant::now();
+            let observer = move |status: Status| {
+                if std::mem::replace(&mut last_sample, Instant::now()).elapsed() > STALL_MIN {
+                    record(&masters, &revision_times, None);
+                }
+                record(&masters, &revision_times, Some(&status));
+            };
+            state.node.observe_while_leading(CHECK_INTERVAL, Box::new(observer)).await;
+            record(&state.masters, &state.revision_times, state.node.status().await.as_ref());
         }
-        let follows_timeout = status.as_ref().is_some_and(|it| it.part == Part::Voter && !it.follows_transfer);
-        let master =
-            status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
-        state.masters.note(Instant::now(), master, follows_timeout);
-        tokio::select! {
-            () = state.stopping.cancelled() => return,
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
-        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Records the node's status. `None` means that its actors did not respond.
+fn record(masters: &MasterHistory, revision_times: &Mutex<RevisionTimes>, status: Option<&Status>) {
+    if let Some(status) = status {
+        revision_times.lock().note(Instant::now(), status.revision);
+    }
+    let follows_timeout = status.is_some_and(|it| it.part == Part::Voter && !it.follows_transfer);
+    let master = status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
+    masters.note(Instant::now(), master, follows_timeout);
 }
 
 impl Default for MasterHistory {
@@ -120,6 +141,9 @@ const TERMS_MAX: usize = 200;
 
 /// Interval between two checks, and so the precision of all times.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time without a sample after which a leader's actors count as stalled, so that its term is interrupted.
+const STALL_MIN: Duration = Duration::from_millis(1250);
 
 #[cfg(test)]
 mod tests {
