@@ -223,7 +223,7 @@ impl ElectionActor {
     }
 
     fn sample_status(&mut self, now: Nanos) {
-        self.sampler.take_if(|sampler| !sampler.sample(&self.driver.machine, now));
+        drop(self.sampler.take_if(|sampler| !sampler.sample(&self.driver.machine, now)));
     }
 
     /// Runs an errand, a long computation of the replica, on a new thread. Errands are rare, so no thread is kept for

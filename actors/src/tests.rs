@@ -231,8 +231,8 @@ async fn a_leader_reports_its_status_until_it_loses_its_role() {
     let (hub, nodes) = cluster(3).await;
     put(&nodes[0], "k", "first").await;
     let leader = master(&nodes).await;
-    let never = |_: Status| panic!("a follower takes no samples");
-    nodes[(leader + 1) % 3].probe().observe_while_leading(POLL, Box::new(never)).await;
+    let never: crate::StatusObserver = Box::new(|_| panic!("a follower takes no samples"));
+    nodes[(leader + 1) % 3].probe().observe_while_leading(POLL, never).await;
 
     let (probe, (samples, mut sampled)) = (nodes[leader].probe(), tokio::sync::mpsc::unbounded_channel());
     let observer = move |status: Status| samples.send(status.revision).expect("the test listens");

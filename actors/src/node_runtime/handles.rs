@@ -71,8 +71,8 @@ impl StatusReader {
         status.await.ok()
     }
 
-    /// Passes the status to `observer` immediately, and then in the first step after each `interval`. Returns as soon as
-    /// this node does not lead. A node has only one observer, so a later call ends an earlier one.
+    /// Passes the status to `observer` immediately, and then in the first step after each `interval`. Returns as soon
+    /// as this node does not lead. A node has only one observer, so a later call ends an earlier one.
     pub async fn observe_while_leading(&self, interval: Duration, observer: StatusObserver) {
         let (reader, ended) = oneshot::channel();
         self.election.send(election::Message::SampleStatus(StatusSampler::new(interval, observer, reader)));

@@ -285,8 +285,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if this node runs, and knows no other node and no address to contact. Its deadlines are then only for
-    /// cleanup, so they may be missed.
+    /// Returns true if this node runs, and knows no other node and no address to contact. Its deadlines are then only
+    /// for cleanup, so they may be missed.
     pub(crate) fn is_dormant(&self) -> bool {
         let has_contacts = !self.seeds.is_empty() || self.peers.all().next().is_some();
         self.phase == EnginePhase::Running && !has_contacts && self.timers.first().is_none()

@@ -663,7 +663,7 @@ impl Replica {
         self.leader().is_some() || self.consensus.last().index > GENESIS.index
     }
 
-    /// Returns the consensus state, for checks in tests.
+    /// Returns the consensus state.
     #[must_use]
     pub fn consensus(&self) -> &Consensus {
         &self.consensus

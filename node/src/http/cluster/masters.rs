@@ -16,6 +16,7 @@ use tenure_protocol::access::NodeRequest;
 use tenure_protocol::effects::{Part, Role};
 use tenure_protocol::replica::Status;
 use tenure_protocol::{Epoch, NodeId};
+use tenure_sdk::client::ClientInternals as _;
 
 use crate::cluster::node_access::name_of;
 use crate::http::HttpState;
@@ -68,6 +69,7 @@ async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<M
 /// A leader records its own status in its steps, which wakes no thread. Any other node is polled, because it takes no
 /// step when its master falls silent.
 pub(crate) async fn watch(state: HttpState) {
+    let longest_gap = CHECK_INTERVAL + state.node.client().profile().heartbeat + STALL_MIN;
     loop {
         let status = state.node.status().await;
         record(&state.masters, &state.revision_times, status.as_ref());
@@ -75,7 +77,7 @@ pub(crate) async fn watch(state: HttpState) {
             let (masters, revision_times) = (Arc::clone(&state.masters), Arc::clone(&state.revision_times));
             let mut last_sample = Instant::now();
             let observer = move |status: Status| {
-                if std::mem::replace(&mut last_sample, Instant::now()).elapsed() > STALL_MIN {
+                if std::mem::replace(&mut last_sample, Instant::now()).elapsed() > longest_gap {
                     record(&masters, &revision_times, None);
                 }
                 record(&masters, &revision_times, Some(&status));
@@ -142,8 +144,8 @@ const TERMS_MAX: usize = 200;
 /// Interval between two checks, and so the precision of all times.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time without a sample after which a leader's actors count as stalled, so that its term is interrupted.
-const STALL_MIN: Duration = Duration::from_millis(1250);
+/// The delay of a sample from which a leader's actors count as stalled, so that its term is interrupted.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
