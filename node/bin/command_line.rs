@@ -111,7 +111,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: Option<roster::MasterVerb>,
     },
-    /// Run benchmarks, and compare each result with its target
+    /// Measure the speed of keys, tasks and failovers
     Bench(bench::Args),
     /// Show the state of the cluster and its problems; exits with 4 if the responding node knows of no working master
     Status(status::Args),
@@ -262,9 +262,6 @@ pub(crate) enum Verb {
     /// Live as long as the guardians of a session (used by `shards`)
     #[command(name = sentinel::VERB, hide = true)]
     Sentinel,
-    /// Hold a session and a lock until it is killed (used by `bench`)
-    #[command(name = bench::primitives::VERB, hide = true)]
-    Hold(bench::primitives::HoldArgs),
 }
 
 // Building clap's definition of all verbs takes a tenth of a node's start-up time. So `node` has an enum of its own,

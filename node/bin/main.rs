@@ -232,7 +232,6 @@ async fn run(verb: Verb, sources: &Sources, frame: &CommandFrame) -> Result<Exit
         }
         Verb::Help(args) => help::run(&args, Cli::command(), &frame.output),
         Verb::Config(_) | Verb::Guardian(_) | Verb::Sentinel => unreachable!("`main` has done it"),
-        Verb::Hold(args) => args.start(frame).await,
     }
 }
 

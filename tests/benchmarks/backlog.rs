@@ -28,14 +28,14 @@ use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::tasks::task;
 use tenure_api::types::{Status, TasksQuery};
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::figure::{Figure, Latencies, median_and_max};
+use tenure_lab::bench::load::Load;
+use tenure_lab::bench::rig::Rig;
 use tenure_sdk::client::Client;
 use tenure_sdk::error::Error;
 use tenure_state::TaskSpec;
 
-use super::figure::{Figure, Latencies, median_and_max};
-use super::load::Load;
-use super::rig::Rig;
-use super::usage::resident_mib;
+use crate::memory::resident_mib;
 
 /// The numbers of waiting tasks that can be measured. Not many more fit into the default quota.
 pub(super) const WAITING: RangeInclusive<i64> = 1_000..=1_200_000;
@@ -194,7 +194,7 @@ async fn request<A: Clone>(
 ) -> Result<[Figure; 2], Diagnostic> {
     // The first request opens the connection, so it is not counted.
     cluster.send(request.clone()).await?;
-    let mut latencies = Latencies::new();
+    let mut latencies = Latencies::default();
     let begin = Instant::now();
     while begin.elapsed() < length {
         let at = Instant::now();
@@ -229,17 +229,3 @@ const RETENTION: Duration = Duration::from_secs(120);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_parts_of_every_number_of_tasks_add_up() {
-        for total in [1_000, 1_001, 999_999, 1_200_000] {
-            let parts: Vec<u32> = tenths(total).collect();
-            assert_eq!((parts.len(), parts.iter().sum::<u32>()), (10, total));
-            assert!(parts.iter().all(|part| part.abs_diff(total / 10) <= 1), "{parts:?}");
-        }
-    }
-}

@@ -12,17 +12,18 @@ use std::time::{Duration, Instant};
 
 use tenure_api::diagnostic::Diagnostic;
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::figure::{Figure, median_and_max};
+use tenure_lab::bench::usage::ProcessUsage;
 
-use super::figure::{Figure, median_and_max};
-use super::rig::Rig;
-use super::usage::{ProcessUsage, own_mib, resident_mib};
+use crate::memory::{own_mib, resident_mib};
+use crate::rigs;
 
 /// Measures all figures. The start is measured `rounds` times, and the idle cluster is observed for `length`.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut start_times = Vec::new();
     for round in 1..=rounds {
         let begin = Instant::now();
-        let rig = Rig::spawn().await?;
+        let rig = rigs::spawn().await?;
         rig.client.kv().put("bench/first", "write").await?;
         start_times.push(begin.elapsed());
         output.note(format!("{START_FIGURE} {round}/{rounds}: {:.0} ms", ms(start_times[start_times.len() - 1])));
@@ -35,7 +36,7 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
 /// Measures a cluster that has worked a little, and is then idle.
 async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     // A `Rig` is a cluster of processes with a client. Here each node has one slot for tasks.
-    let rig = Rig::start(1).await?;
+    let rig = rigs::start(1).await?;
     rig.client.kv().put("bench/idle", "begins").await?;
     // After this pause, the cluster has finished all work that belongs to its start.
     tokio::time::sleep(length.min(SETTLING_TIME)).await;

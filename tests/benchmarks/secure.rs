@@ -12,20 +12,19 @@
 //! * Both modes are measured in each round, in changing order. So a machine that becomes slower or faster meanwhile
 //!   affects both.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tempfile::TempDir;
 use tenure_api::diagnostic::{Code, Diagnostic};
-use tenure_cli::access::secret;
 use tenure_cli::shell::output::Output;
-use tenure_harness::Network;
+use tenure_harness::{Network, Settings};
+use tenure_lab::bench::figure::{Figure, median};
+use tenure_lab::bench::rig::{Rig, SLOTS_MANY};
+use tenure_lab::bench::{kv, tasks};
 use tenure_protocol::sorting::OrderBy as _;
 
-use super::figure::{Figure, median};
-use super::rig::Rig;
-use super::{SLOTS_MANY, kv, tasks};
+use crate::rigs;
 
 /// The figures of the clusters with or without a secret, of all rounds.
 struct SecurityFigures<'a> {
@@ -46,9 +45,9 @@ pub(super) async fn measure(
             Code::Usage,
             "`secure` also measures clusters without a secret, but TENURE_SECRET_FILE gives one to every node",
         )
-        .hint("run `env -u TENURE_SECRET_FILE tenure bench secure`"));
+        .hint("unset TENURE_SECRET_FILE"));
     }
-    let (_folder, file) = new_secret()?;
+    let (_folder, file) = rigs::new_secret()?;
     let mut modes = [("open", None), ("encrypted", Some(&*file))].map(|(name, secret)| SecurityFigures {
         name,
         secret,
@@ -56,7 +55,8 @@ pub(super) async fn measure(
     });
     for round in 1..=rounds {
         for mode in &mut modes {
-            mode.figures.extend(loads(&Rig::with(SLOTS_MANY, mode.secret, network.cloned()).await?, length).await?);
+            let settings = Settings { network: network.cloned(), ..rigs::settings(SLOTS_MANY)? };
+            mode.figures.extend(loads(&Rig::start(settings, mode.secret).await?, length).await?);
             output.note(format!("secure.{} {round}/{rounds}", mode.name));
         }
         modes.reverse();
@@ -64,15 +64,6 @@ pub(super) async fn measure(
     // The rounds have swapped the modes, and `compare` expects the open one first.
     modes.order_by_key(|mode| mode.secret.is_some());
     Ok(COMPARED.into_iter().flat_map(|(name, unit)| compare(name, unit, &modes)).collect())
-}
-
-/// Creates the file of a secret in a temporary directory.
-pub(super) fn new_secret() -> Result<(TempDir, PathBuf), Diagnostic> {
-    let directory = tempfile::tempdir()
-        .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary directory: {error}")))?;
-    let file = directory.path().join("bench.secret");
-    secret::create(&file)?;
-    Ok((directory, file))
 }
 
 async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
@@ -98,22 +89,3 @@ fn compare(name: &str, unit: &'static str, modes: &[SecurityFigures<'_>; 2]) -> 
 /// The compared figures, with their units.
 const COMPARED: [(&str, &str); 3] =
     [("kv.write_1.p50", "ms"), ("kv.write_128.per_s", "1/s"), ("tasks.256.per_s", "1/s")];
-
-#[cfg(test)]
-mod tests {
-    use super::super::target::Target;
-    use super::*;
-
-    #[test]
-    fn medians_are_compared_and_have_targets() {
-        let mode = |values: [f64; 3]| {
-            let figures = values.map(|value| Figure::new("kv.write_1.p50", value, "ms")).into();
-            SecurityFigures { name: "", secret: None, figures }
-        };
-        let figures = compare("kv.write_1.p50", "ms", &[mode([9.0, 2.0, 1.0]), mode([3.0, 1.0, 4.0])]);
-        assert_eq!(figures.map(|figure| figure.value), [2.0, 3.0, 1.5]);
-        for (name, _) in COMPARED {
-            assert!(Target::of(&format!("secure.{name}.ratio")).is_some(), "{name}");
-        }
-    }
-}

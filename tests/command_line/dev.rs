@@ -12,7 +12,7 @@ use serde_json::Value;
 use tenure_api::types::Status;
 
 use crate::command_line::{err, out};
-use crate::support::{Running, Turn, comes_true, command, has_context, is_long, sized, skipped, tenure};
+use crate::support::{Running, Turn, comes_true, command, has_context, sized, tenure};
 
 #[test]
 fn a_dev_cluster_is_found_without_flags_and_brings_killed_nodes_back() {
@@ -184,62 +184,22 @@ fn bench_prints_the_figures_of_keys_and_tasks() {
 }
 
 #[test]
-fn bench_prints_the_figures_of_http_and_commands() {
+fn bench_prints_the_figures_of_http() {
     let _turn = Turn::take_heavy();
     bench("http", &HTTP);
-    bench("commands", &COMMANDS);
 }
 
 #[test]
-fn bench_prints_the_figures_of_failovers_and_idle_nodes() {
+fn bench_prints_the_figures_of_failovers() {
     let _turn = Turn::take();
     bench("failover", &FAILOVER);
-    bench("node", &NODE);
-}
-
-#[test]
-fn bench_prints_the_figures_of_actors() {
-    let _turn = Turn::take_heavy();
-    bench("actors", &ACTORS);
-}
-
-#[test]
-fn bench_prints_every_figure_with_its_target() {
-    if !is_long() {
-        return skipped("`bench primitives` waits for a minute, so `bench all` runs only with TENURE_LONG=1");
-    }
-    let _turn = Turn::take_heavy();
-    bench("all", &[&KV[..], &TASKS, &FAILOVER, &NODE, &PRIMITIVES, &HTTP, &COMMANDS].concat());
-}
-
-#[test]
-fn bench_compares_clusters_with_and_without_a_secret() {
-    let _turn = Turn::take_heavy();
-    let kinds = ["open", "encrypted", "ratio"];
-    let names = ["kv.write_1.p50", "kv.write_128.per_s", "tasks.256.per_s"];
-    let names = names.map(|name| kinds.map(|kind| format!("secure.{name}.{kind}"))).concat();
-    bench("secure", &names.iter().map(String::as_str).collect::<Vec<_>>());
-}
-
-#[test]
-fn bench_measures_a_tiny_fleet() {
-    let _turn = Turn::take_heavy();
-    let flags = ["--sizes=7,8", "--idle-workers=5", "--departures=2", "--kills=1"];
-    let mut names = vec!["fleet.join.7.connections", "fleet.join.cpu.ratio", "fleet.churn.ratio"];
-    names.extend(["fleet.burst.time", "fleet.third_killed.time", "fleet.placement.alone", "fleet.failover.ratio"]);
-    bench_with("fleet", &flags, &names);
 }
 
 /// Runs a benchmark briefly, and checks that it prints these figures.
 fn bench(name: &str, figures: &[&str]) {
-    bench_with(name, &[], figures);
-}
-
-fn bench_with(name: &str, flags: &[&str], figures: &[&str]) {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let args = ["bench", name, "--rounds", "1", "--length", "200ms", "--actors", "1000", "-o", "json"];
+    let args = ["bench", name, "--rounds", "1", "--length", "200ms", "-o", "json"];
     let mut bench = command(&args, folder.path());
-    bench.args(flags);
     let bench = bench.env_remove("TENURE_SECRET_FILE").output().expect("the binary is there");
     let text = out(&bench);
     assert!(bench.status.success(), "{text}\n{}", err(&bench));
@@ -248,7 +208,6 @@ fn bench_with(name: &str, flags: &[&str], figures: &[&str]) {
     for name in figures {
         let figure = printed.iter().find(|figure| figure["name"] == *name).unwrap_or_else(|| panic!("{name}: {text}"));
         assert!(figure["value"].as_f64().is_some_and(|value| value > 0.0), "{figure}");
-        assert_eq!(figure["pass"].is_boolean(), figure["target"].is_number(), "{figure}");
     }
 }
 
@@ -256,20 +215,7 @@ const KV: [&str; 4] = ["kv.write_1.p50", "kv.write_1.cpu", "kv.write_512.per_s",
 
 const TASKS: [&str; 3] = ["tasks.1.p50", "tasks.256.disk", "tasks.batch_finish.per_s"];
 
-const ACTORS: [&str; 8] = [
-    "txn_128.per_s",
-    "actors.call_1.p50.ratio",
-    "actors.many_128.per_s.ratio",
-    "actors.one_128.per_s.ratio",
-    "actors.host_killed.median",
-    "actors.master_killed.median",
-    "actors.rolling_restart.slowest",
-    "actors.rss_each",
-];
-
 const HTTP: [&str; 3] = ["http.write_1.p50", "http.write_128.per_s", "http.read_lin_128.per_s"];
-
-const COMMANDS: [&str; 3] = ["commands.map.per_s", "commands.worker_exec.per_s", "commands.xargs.per_s"];
 
 const FAILOVER: [&str; 5] = [
     "failover.master_killed.median",
@@ -277,17 +223,4 @@ const FAILOVER: [&str; 5] = [
     "failover.graceful.median",
     "failover.both_killed.max",
     "failover.master_killed_task.median",
-];
-
-const NODE: [&str; 4] = ["node.rss_idle", "node.rss_own_idle", "node.cpu_idle", "node.start_to_first_write.median"];
-
-const PRIMITIVES: [&str; 8] = [
-    "txn_1.p50",
-    "txn_128.per_s",
-    "watch.write_to_notify.p50",
-    "session.holder_killed.median",
-    "session.rss_each",
-    "watch.rss_each",
-    "lock.handover.holder_killed.median",
-    "lock.handover.holder_frozen.max",
 ];

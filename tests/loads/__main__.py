@@ -1,4 +1,4 @@
-"""Measures the figures of docs/reference/performance.md that `tenure bench` does not have, and tests upgrades.
+"""Measures the figures of docs/reference/performance.md that no Rust benchmark has, and tests upgrades.
 
 Each load starts a cluster on this machine, prints its figures as lines of JSON, and removes the nodes.
 """

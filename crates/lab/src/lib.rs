@@ -1,6 +1,9 @@
 //! The commands that run a cluster on this machine: `tenure dev`, `tenure demo` and `tenure bench`.
 
-#![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
+#![allow(
+    missing_docs,
+    reason = "clap shows the comment of a type as help, and only the binary and its tests use this crate"
+)]
 
 pub mod actors;
 pub mod bench;
@@ -10,7 +13,6 @@ pub mod process_table;
 
 tenure_cli::commands! {
     bench::Args => bench::run,
-    bench::primitives::HoldArgs => bench::primitives::hold,
     demo::Args => demo::run,
     dev::Args => dev::run,
 }

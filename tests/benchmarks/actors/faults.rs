@@ -1,7 +1,7 @@
 //! Measures calls to durable actors while their hosts are killed or restarted.
 //!
 //! `kills` measures how long an actor is unavailable after a crash of its node. `rolling_restarts` restarts the nodes
-//! gracefully, one after another, and counts the calls that fail meanwhile. A `Rig` is the benchmark's cluster of
+//! gracefully, one after another, and checks that no call fails meanwhile. A `Rig` is the benchmark's cluster of
 //! processes, with a client.
 //!
 //! The actors are counters, which are identified by a number below `ACTORS`. `call` calls one of them, and `hosted_by`
@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::figure::{Figure, median_and_max};
+use tenure_lab::bench::rig::{NODES, Rig};
 use tenure_sdk::client::Client;
 use tenure_sdk::error::Error;
 use tokio::task::JoinSet;
 
 use super::{ACTORS, CALLERS, POLL_INTERVAL, TIMEOUT, call, hosted_by};
-use crate::bench::figure::{Figure, median_and_max};
-use crate::bench::rig::{NODES, Rig};
 
 /// Kills a follower and the master, `rounds` times each.
 pub(super) async fn kills(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -50,8 +50,8 @@ async fn kill_and_await_reply(rig: &mut Rig, host: usize) -> Result<Duration, Di
     Ok(begin.elapsed())
 }
 
-/// Restarts all nodes under load, `rounds` times. The figures cover all rounds.
-pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output) -> Result<[Figure; 3], Diagnostic> {
+/// Restarts all nodes under load, `rounds` times. The figures cover all rounds. Returns an error if a call fails.
+pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output) -> Result<[Figure; 2], Diagnostic> {
     let mut all = CallOutcomes::default();
     for round in 1..=rounds {
         let outcomes = rolling_restart(rig).await?;
@@ -62,11 +62,10 @@ pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output
         all = all.merge(outcomes);
     }
     if let Some(error) = all.error {
-        output.note(format!("a call failed during a rolling restart: {error}"));
+        return Err(Diagnostic::new(Code::Fatal, format!("a call failed during a rolling restart: {error}")));
     }
     Ok([
         Figure::new("actors.rolling_restart.calls", all.calls as f64, ""),
-        Figure::new("actors.rolling_restart.failed", all.failed as f64, ""),
         Figure::new("actors.rolling_restart.slowest", ms(all.slowest), "ms"),
     ])
 }
@@ -88,8 +87,7 @@ async fn keep_calling(client: Client, is_done: Arc<AtomicBool>) -> CallOutcomes 
     while !is_done.load(Ordering::Relaxed) {
         let begin = Instant::now();
         let error = call(&client, rand::random_range(0..ACTORS)).await.err();
-        outcomes =
-            outcomes.merge(CallOutcomes { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
+        outcomes = outcomes.merge(CallOutcomes { calls: 1, slowest: begin.elapsed(), error });
     }
     outcomes
 }
@@ -119,7 +117,6 @@ async fn bring_back(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
 #[derive(Default)]
 struct CallOutcomes {
     calls: u64,
-    failed: u64,
     slowest: Duration,
     /// The error of one of the failed calls.
     error: Option<Error>,
@@ -129,7 +126,6 @@ impl CallOutcomes {
     fn merge(self, other: Self) -> Self {
         Self {
             calls: self.calls + other.calls,
-            failed: self.failed + other.failed,
             slowest: self.slowest.max(other.slowest),
             error: self.error.or(other.error),
         }

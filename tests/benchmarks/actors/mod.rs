@@ -18,16 +18,18 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::Output;
+use tenure_harness::Settings;
+use tenure_lab::actors::CounterActor;
+use tenure_lab::bench::figure::Figure;
+use tenure_lab::bench::load::Load;
+use tenure_lab::bench::rig::{NODES, Rig};
 use tenure_sdk::actors::DurableActor as _;
 use tenure_sdk::client::Client;
 use tenure_sdk::error::Error;
 
-use super::figure::Figure;
-use super::load::Load;
-use super::primitives::transactions;
-use super::rig::{NODES, Rig};
-use super::usage::Memory;
-use crate::actors::CounterActor;
+use crate::memory::Memory;
+use crate::primitives::transactions;
+use crate::rigs;
 
 /// Measures all figures: each fault `rounds` times, and the memory with `count` actors.
 pub(super) async fn measure(
@@ -50,7 +52,7 @@ pub(super) async fn measure(
 
 /// Starts a cluster, and waits until every node hosts counters.
 async fn start() -> Result<Rig, Diagnostic> {
-    let rig = Rig::with_actors().await?;
+    let rig = Rig::start(Settings { demo_actors: true, ..rigs::settings(1)? }, None).await?;
     for index in 0..NODES {
         hosted_by(&rig, index).await?;
     }

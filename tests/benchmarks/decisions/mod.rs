@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::Output;
+use tenure_lab::bench::figure::{Figure, median};
 
 use self::cluster::FrozenCluster;
 use self::workload::Workload;
-use super::figure::{Figure, median};
 
 /// Measures each workload for `length`, or until a tenth of the `waiting` tasks has run.
 pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -112,17 +112,3 @@ async fn fill(workload: Workload, waiting: u32) -> Result<(FrozenCluster, usize)
 const DECISIONS_PER_ROUND: usize = 1_000;
 
 const TASKS_PER_SUBMISSION: u32 = 500;
-
-#[cfg(test)]
-mod tests {
-    use tenure_cli::shell::output::{Color, Format};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn every_decision_grants_a_task() {
-        let output = Output::new(Format::Table, Color::Never, true, true);
-        let figures = measure(2_000, Duration::from_secs(600), &output).await.unwrap();
-        assert!(figures.iter().all(|figure| figure.value > 0.0), "{figures:?}");
-    }
-}

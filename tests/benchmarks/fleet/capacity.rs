@@ -53,18 +53,3 @@ const FILES_PER_NODE: u64 = 4;
 
 /// The open files that are set aside for everything other than the nodes.
 const FILES_SPARE: u64 = 128;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_refusal_names_the_scarcest_resource() {
-        let machine = MachineCapacity { memory_bytes: None, processors: 2, open_files: 2048 };
-        assert!(machine.check(250, 0).is_ok());
-        assert!(machine.check(1000, 0).unwrap_err().message.ends_with("processors for 300"));
-        assert!(machine.check(20, 1150).unwrap_err().message.ends_with("open files for 0"));
-        let small = MachineCapacity { memory_bytes: Some(1 << 30), ..machine };
-        assert!(small.check(1000, 0).unwrap_err().message.ends_with("memory for 42"));
-    }
-}

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use tenure_api::cluster::status;
 use tenure_api::diagnostic::Diagnostic;
 use tenure_cli::shell::output::Output;
+use tenure_lab::bench::figure::Figure;
+use tenure_lab::bench::rig::NODES;
 
 use super::cluster::{ConditionWait, Fleet};
-use crate::bench::figure::Figure;
-use crate::bench::rig::NODES;
 
 /// Measures a cluster of `size` nodes, before and after `departures` further workers have joined and left.
 pub(super) async fn measure(

@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use tenure_api::client::Cluster;
 use tenure_api::cluster::status;
 use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_harness::Settings;
+use tenure_lab::bench::rig::{NODES, Rig};
 use tenure_state::WorkerView;
 
-use crate::bench::rig::{NODES, Rig};
+use crate::rigs;
 
 /// The cluster. A node is named by the index of its process.
 pub(super) struct Fleet {
@@ -22,9 +24,9 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Starts the voters.
+    /// Starts the voters, each with its own share of the CPUs.
     pub(super) async fn start(secret: &Path) -> Result<Self, Diagnostic> {
-        let rig = Rig::of_voters(secret).await?;
+        let rig = Rig::start(Settings { is_detached: true, ..rigs::settings(0)? }, Some(secret)).await?;
         let voters = Cluster::new(rig.own()?.https()).timeout(TIMEOUT);
         Ok(Self { rig, healthy: (0..NODES).collect(), voters })
     }

@@ -1,5 +1,4 @@
-//! The part `faults` of `tenure bench fleet`: a burst of tasks and three faults, one after the other in the same
-//! cluster.
+//! The part `faults` of the fleet benchmark: a burst of tasks and three faults, one after the other in one cluster.
 //!
 //! After the burst, one long task is submitted for each worker. Then the master is killed, a third of the workers are
 //! frozen, and a third of the remaining workers are killed. Each of these phases measures how long the cluster takes to
@@ -13,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::figure::Figure;
+use tenure_lab::bench::tasks::batch;
 use tenure_protocol::{NodeId, Profile, TaskId};
 use tenure_state::{TaskSpec, TaskState};
 
 use super::cluster::{ConditionWait, Fleet, SLOTS};
 use super::phase_baseline::PhaseBaseline;
-use crate::bench::figure::Figure;
-use crate::bench::tasks::batch;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FleetFault {

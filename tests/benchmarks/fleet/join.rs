@@ -7,11 +7,11 @@ use tenure_api::client::Cluster;
 use tenure_api::cluster::status::{self, Presence};
 use tenure_api::diagnostic::Diagnostic;
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::figure::Figure;
+use tenure_lab::bench::rig::NODES;
+use tenure_lab::bench::usage::ProcessUsage;
 
 use super::cluster::{ConditionWait, Fleet};
-use crate::bench::figure::Figure;
-use crate::bench::rig::NODES;
-use crate::bench::usage::ProcessUsage;
 
 /// The start of one cluster. Connections and CPU time are for one worker.
 pub(super) struct StartupFigures {

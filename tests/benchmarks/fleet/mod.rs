@@ -22,18 +22,18 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use tenure_api::diagnostic::Diagnostic;
 use tenure_cli::shell::output::{Output, ms};
+use tenure_lab::bench::failover;
+use tenure_lab::bench::figure::{Figure, median_and_max};
+use tenure_lab::bench::rig::{NODES, Rig, SLOTS_FEW};
 use tenure_protocol::sorting::CollectTree as _;
 
 use self::capacity::MachineCapacity;
 use self::cluster::Fleet;
 use self::phase_baseline::PhaseBaseline;
-use super::figure::{Figure, median_and_max};
-use super::rig::{NODES, Rig};
-use super::{SLOTS_FEW, failover, secure};
+use crate::rigs;
 
-// Flags of `bench fleet`. A doc comment would become the description of the command.
+// Flags of `fleet`. A doc comment would become the description of the command.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Options of the benchmark `fleet`")]
 pub(super) struct FleetArgs {
     /// Parts to run, separated by commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
@@ -101,7 +101,7 @@ pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output)
     if tenure_platform::is_portable() {
         output.note("connections are counted only on Linux, and the parts `placement` and `churn` run only there");
     }
-    let (_folder, secret) = secure::new_secret()?;
+    let (_folder, secret) = rigs::new_secret()?;
     let mut figures = joins_and_faults(args, &secret, output).await?;
     if args.wants(FleetPart::Placement) {
         figures.extend(placement::measure(&secret, args.idle_workers, length, output).await?);
@@ -138,7 +138,7 @@ async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> R
 
 /// Measures the part `failover`, on three nodes.
 async fn killed_masters(secret: &Path, kills: usize, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let mut rig = Rig::with(SLOTS_FEW, Some(secret), None).await?;
+    let mut rig = Rig::start(rigs::settings(SLOTS_FEW)?, Some(secret)).await?;
     let mut failover_times = Vec::new();
     for round in 1..=kills {
         // A `Rig` is the cluster under test. `mend` restarts the node that the previous round has killed.

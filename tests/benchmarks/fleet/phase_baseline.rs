@@ -10,10 +10,10 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use tenure_api::diagnostic::{Code, Diagnostic};
+use tenure_lab::bench::figure::Figure;
 use tenure_state::WorkerView;
 
 use super::cluster::Fleet;
-use crate::bench::figure::Figure;
 
 /// The state of a cluster at the start of a phase, and the deaths that were reported since.
 pub(super) struct PhaseBaseline {
@@ -88,15 +88,4 @@ fn dead_node(line: &str) -> Option<&str> {
     let (_, fields) = line.split_once("does not answer any more")?;
     // A node id has 16 hexadecimal digits.
     fields.split(|letter: char| !letter.is_ascii_hexdigit()).find(|word| word.len() == 16)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_death_names_a_dead_node() {
-        assert_eq!(dead_node("WARN n4 does not answer any more node=dfc4d2f0353cb8c0"), Some("dfc4d2f0353cb8c0"));
-        assert_eq!(dead_node("INFO n4 left node=dfc4d2f0353cb8c0"), None);
-    }
 }

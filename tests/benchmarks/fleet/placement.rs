@@ -10,12 +10,12 @@ use futures_util::future::try_join_all;
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::tasks::workers::{self, NewWorker};
 use tenure_cli::shell::output::Output;
+use tenure_lab::bench::figure::{Figure, median};
+use tenure_lab::bench::rig::NODES;
+use tenure_lab::bench::usage::ProcessUsage;
 use tenure_sdk::client::Client;
 
 use super::cluster::Fleet;
-use crate::bench::figure::{Figure, median};
-use crate::bench::rig::NODES;
-use crate::bench::usage::ProcessUsage;
 
 /// Measures a task before and after `idle` external workers have registered.
 pub(super) async fn measure(

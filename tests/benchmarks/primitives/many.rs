@@ -6,17 +6,19 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::Output;
 use tenure_harness::Processes;
+use tenure_lab::bench::figure::Figure;
+use tenure_lab::bench::rig::Rig;
+use tenure_lab::bench::usage::ProcessUsage;
 use tenure_sdk::client::Client;
 use tenure_sdk::coordination::session::Session;
 use tenure_sdk::keys::kv::Watch;
 
-use super::super::figure::Figure;
-use super::super::rig::Rig;
-use super::super::usage::{Memory, ProcessUsage};
+use crate::memory::Memory;
+use crate::rigs;
 
 /// Measures both on a fresh cluster. In a used one, memory that earlier work has freed would hide the usage.
 pub(super) async fn measure(length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let rig = Rig::start(1).await?;
+    let rig = rigs::start(1).await?;
     let nodes = rig.own()?;
     let (begin, before) = (Instant::now(), Memory::of(nodes));
     let opened = stream::iter(0..MANY).map(|_| async { rig.client.session(MINUTE).await }).buffer_unordered(BATCH_SIZE);
@@ -44,7 +46,7 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
     let nodes = rig.own()?;
     let mut clients: Vec<Client> = Vec::new();
     for index in 0..nodes.len() {
-        clients.push(rig.client_of(index).await?);
+        clients.push(rigs::client_of(rig, index).await?);
     }
     let before = Memory::of(nodes);
     let begun = stream::iter(0..MANY).map(|number| {

@@ -14,27 +14,26 @@
 //! | `session.cpu` | CPU time of the node that uses most, in percent of one, while one client renews ten thousand sessions |
 //! | `watch.cpu` | the same while ten thousand watches wait, spread over three nodes, and nothing happens |
 
-mod holder;
+pub(super) mod holder;
 mod many;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use holder::hold;
-pub use holder::{HoldArgs, VERB};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::shell::output::Output;
+use tenure_lab::bench::figure::{Figure, Latencies};
+use tenure_lab::bench::load::Load;
+use tenure_lab::bench::rig::Rig;
 use tenure_sdk::client::Client;
 use tenure_sdk::error::Error;
 use tenure_sdk::keys::kv::{Watch, WatchEvent, put, rev_of};
 use tokio::sync::mpsc;
 
-use super::figure::{Figure, Latencies};
-use super::load::Load;
-use super::rig::Rig;
+use crate::rigs;
 
 /// Measures all figures. Processes are killed or frozen `rounds` times.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let rig = Rig::start(1).await?;
+    let rig = rigs::start(1).await?;
     let mut figures = transactions(&rig, length).await?;
     figures.extend(notifications(&rig, length).await?);
     figures.extend(holder::measure(&rig, rounds, output).await?);
@@ -64,7 +63,7 @@ pub(super) async fn transactions(rig: &Rig, length: Duration) -> Result<Vec<Figu
 async fn notifications(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let master = rig.master().await?;
     let follower = (master + 1) % rig.own()?.len();
-    let (writer, watcher) = (rig.client_of(master).await?, rig.client_of(follower).await?);
+    let (writer, watcher) = (rigs::client_of(rig, master).await?, rigs::client_of(rig, follower).await?);
     let watch = watcher.kv().watch(WATCHED).await?;
     let (sender, arrivals) = mpsc::channel(1);
     let watch_task = tokio::spawn(note_arrivals(watch, sender));
@@ -93,7 +92,7 @@ async fn write_and_wait(
     mut arrivals: mpsc::Receiver<Result<Instant, Error>>,
     length: Duration,
 ) -> Result<Latencies, Diagnostic> {
-    let mut latencies = Latencies::new();
+    let mut latencies = Latencies::default();
     let begin = Instant::now();
     // The first write also opens connections and sessions, so it is not counted.
     let mut is_first = true;

@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use tenure::actor::{ActorCx, Next, Subscription};
 use tenure::{Client, Node};
+use tenure_cli::shell::output::ms;
+use tenure_lab::bench::figure::Figure;
 
-use crate::Outcome;
-use crate::echo::{ECHOES, Message};
+use super::Outcome;
+use super::echo::{ECHOES, Message};
 
 /// The number of the following events of its burst, and padding.
 type Event = (u32, String);
@@ -48,7 +50,7 @@ async fn read(mut events: Subscription<Event>, client: Client, node: usize, unfi
     }
 }
 
-pub async fn measure(node: &Node) -> Outcome {
+pub async fn measure(node: &Node) -> Outcome<Vec<Figure>> {
     let (client, echoes) = (node.client(), node.client().sharded::<Message>(ECHOES)?);
     subscribe(&client, 0).await?;
     all_nodes(&client, "subscribed").await?;
@@ -66,17 +68,16 @@ pub async fn measure(node: &Node) -> Outcome {
         }
     }
     let [few, many] = times.map(|mut times| *times.select_nth_unstable(250).1);
-    let ratio = many.div_duration_f64(few);
-    println!(
-        "a call that publishes takes {few:.0?} with 10 subscribers, and {many:.0?} with 1,000: {ratio:.2} times as long"
-    );
 
     let began = Instant::now();
     echoes.call("1000", |reply| Message::Publish(BURST, reply)).await?;
     all_nodes(&client, "finished").await?;
     let rate = f64::from(BURST) / began.elapsed().as_secs_f64();
-    println!("each of 1,000 subscribers gets {rate:.0} events per second");
-    Ok(())
+    Ok(vec![
+        Figure::new("sharded.publish_10.p50", ms(few), "ms"),
+        Figure::new("sharded.publish_1000.p50", ms(many), "ms"),
+        Figure::new("sharded.events_1000.per_s", rate, "1/s"),
+    ])
 }
 
 /// Waits until all three nodes have written their key with this prefix.

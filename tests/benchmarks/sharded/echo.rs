@@ -13,9 +13,6 @@ pub const ECHOES: Sharded = Sharded::new("echo").fast_release();
 /// The process group in which plain ractor_cluster finds its actors.
 pub const GROUP: &str = "echoes";
 
-/// The environment variable that selects the benchmark of subscriptions, also for the processes that this one starts.
-pub const WITH_SUBSCRIBERS: &str = "SUBSCRIBERS";
-
 pub const CALLERS: usize = 64;
 
 /// The same actor serves as a sharded one and as one of plain ractor_cluster, which has no context.
@@ -46,7 +43,7 @@ impl Actor for Echo {
             Message::Echo(bytes, reply) => drop(reply.send(bytes)),
             Message::Slow(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             Message::Publish(count, reply) => {
-                crate::audience::publish(self.0.as_ref().ok_or("the actor is not sharded")?, count)?;
+                super::audience::publish(self.0.as_ref().ok_or("the actor is not sharded")?, count)?;
                 let _ = reply.send(true);
             }
         }
@@ -74,11 +71,11 @@ pub fn node(index: usize, addresses: &[String]) -> tenure::Builder {
 }
 
 /// Runs a node that hosts sharded and durable actors, until the process is killed.
-pub async fn host(index: usize, addresses: &[String]) -> Result<(), Box<dyn Error>> {
+pub async fn host(index: usize, addresses: &[String], subscribers: bool) -> Result<(), Box<dyn Error>> {
     let node = node(index, addresses).sharded(ECHOES, |cx| (Echo(Some(cx)), ())).actor(DurableEcho).start().await?;
-    if std::env::var_os(WITH_SUBSCRIBERS).is_some() {
-        crate::balanced(&node).await?;
-        crate::audience::subscribe(&node.client(), index).await?;
+    if subscribers {
+        super::balanced(&node).await?;
+        super::audience::subscribe(&node.client(), index).await?;
     }
     Err(node.fatal().await.into())
 }

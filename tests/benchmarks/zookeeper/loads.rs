@@ -12,10 +12,10 @@ use futures_util::future::try_join_all;
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_cli::keys::zookeeper::client::{ZooKeeper, create};
 use tenure_cli::shell::output::ms;
+use tenure_lab::bench::figure::median;
 use tenure_zookeeper::wire::{ConnectRequest, Create, Request};
 
 use super::servers::{Roles, Servers};
-use crate::bench::figure::median;
 
 /// The operation of a load.
 #[derive(Clone, Copy, PartialEq, Eq)]

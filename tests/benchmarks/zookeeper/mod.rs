@@ -27,10 +27,10 @@ use std::time::Duration;
 
 use tenure_api::diagnostic::Diagnostic;
 use tenure_cli::shell::output::Output;
+use tenure_lab::bench::figure::{Figure, median};
 
 use self::loads::LoadOperation;
 use self::servers::Servers;
-use super::figure::{Figure, median};
 
 /// The name, the unit and the value of each measurement of one system. A name occurs once for each round.
 type FigureRows = Vec<(String, &'static str, f64)>;
@@ -100,21 +100,3 @@ const SYSTEMS: [&str; 2] = ["tenure", "reference"];
 
 /// The length of each load in the round that is not counted.
 const WARM_UP: Duration = Duration::from_secs(4);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_ratio_above_one_means_less_time_or_more_requests() {
-        let rows = |times: [f64; 3], rate: f64| -> FigureRows {
-            times
-                .into_iter()
-                .flat_map(|time| [("watch".into(), "ms", time), ("get.per_s".into(), "1/s", rate)])
-                .collect()
-        };
-        let figures = compare(&[rows([1.0, 2.0, 9.0], 10.0), rows([6.0, 6.0, 6.0], 20.0)]);
-        assert_eq!(figures.iter().map(|figure| figure.value).collect::<Vec<_>>(), [2.0, 6.0, 3.0, 10.0, 20.0, 0.5]);
-        assert_eq!([2, 5].map(|index| figures[index].pass()), [Some(true), Some(false)]);
-    }
-}

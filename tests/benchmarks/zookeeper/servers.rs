@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::reference::ReferenceEnsemble;
+use crate::rigs;
 
 /// Three servers. Dropping them kills their processes.
 pub(super) enum Servers {
@@ -28,7 +29,7 @@ pub(super) struct Roles {
 impl Servers {
     pub(super) async fn tenure() -> Result<Self, Diagnostic> {
         let zookeeper = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        let processes = Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, TIMEOUT).await?;
+        let processes = Processes::start(Settings { zookeeper, ..rigs::settings(1)? }, TIMEOUT).await?;
         Ok(Self::Tenure(Box::new(processes)))
     }
 

@@ -86,7 +86,7 @@ async fn warm_up(client: &Client) -> Result<(), Diagnostic> {
 }
 
 /// Kills the master. Returns the time until the next write is acknowledged.
-pub(super) async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+pub async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     time_to_next_write(rig, FailoverFault::Kill).await
 }
 

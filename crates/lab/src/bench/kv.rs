@@ -22,7 +22,7 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
 }
 
 /// Measures only the writes, with `width` of them in flight.
-pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+pub async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     measure_case(rig, KvLoad::Write, "write", width, length).await
 }
 

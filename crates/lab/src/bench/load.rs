@@ -10,17 +10,17 @@ use super::rig::Rig;
 use super::usage::ProcessUsage;
 
 /// A load and its name.
-pub(super) struct Load<'a> {
-    pub(super) name: &'a str,
+pub struct Load<'a> {
+    pub name: &'a str,
     /// Number of operations in flight.
-    pub(super) width: usize,
-    pub(super) length: Duration,
+    pub width: usize,
+    pub length: Duration,
 }
 
 impl Load<'_> {
     /// Runs `width` concurrent loops that call `operation` with their index, until the time has passed. A warm-up of a
     /// tenth of that time comes first, and is not counted.
-    pub(super) async fn run<E, F>(&self, rig: &Rig, operation: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
+    pub async fn run<E, F>(&self, rig: &Rig, operation: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
     where
         F: Future<Output = Result<(), E>>,
     {
@@ -41,7 +41,7 @@ impl Load<'_> {
     {
         let begin = Instant::now();
         let loops = (0..self.width).map(|index| async move {
-            let mut latencies = Latencies::new();
+            let mut latencies = Latencies::default();
             while begin.elapsed() < length {
                 let at = Instant::now();
                 operation(index).await?;
@@ -49,7 +49,7 @@ impl Load<'_> {
             }
             Ok::<_, E>(latencies)
         });
-        let mut all = Latencies::new();
+        let mut all = Latencies::default();
         for latencies in try_join_all(loops).await? {
             all.merge(&latencies);
         }

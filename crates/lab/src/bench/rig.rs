@@ -1,24 +1,17 @@
 //! The cluster that a benchmark measures, with its client.
 //!
-//! Most benchmarks begin by creating a `Rig`, which starts the nodes as child processes and connects to them. A
-//! *network* is a set of Linux network namespaces, one for each node. Without one, the nodes use loopback. The
-//! constructors differ as follows:
-//!
-//! * `start` is the usual cluster of three nodes, and `spawn` starts three nodes without waiting until they are ready.
-//! * `with_actors` hosts the demo actors, and `of_voters` has nodes that run no tasks.
-//! * `with` can add a secret and a network, and `on` puts any number of nodes on a network.
-//! * `find` starts nothing, and connects to the running cluster that `--node` names.
+//! A benchmark begins by creating a `Rig`. `start` starts the nodes as child processes and connects to them, whereas
+//! `find` connects to the running cluster that `--node` names.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tenure_api::client::Cluster;
 use tenure_api::cluster::status;
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::types::Role;
-use tenure_harness::{Network, Processes, Settings};
+use tenure_harness::{Processes, Settings};
 use tenure_protocol::Profile;
 use tenure_sdk::client::Client;
 use tenure_sdk::remote::ClientSettings;
@@ -26,75 +19,19 @@ use tenure_sdk::remote::ClientSettings;
 use super::usage::ProcessUsage;
 
 /// A cluster and a client of it.
-pub(super) struct Rig {
-    pub(super) client: Client,
+pub struct Rig {
+    pub client: Client,
     /// The processes of the cluster, if the benchmark has started them.
-    pub(super) processes: Option<Processes>,
+    pub processes: Option<Processes>,
 }
 
 impl Rig {
-    /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks concurrently.
-    pub(super) async fn start(slots: u32) -> Result<Self, Diagnostic> {
-        Self::on_loopback(settings(slots)?).await
-    }
-
-    /// Starts a cluster whose nodes host the demo actors.
-    pub(super) async fn with_actors() -> Result<Self, Diagnostic> {
-        Self::on_loopback(Settings { demo_actors: true, ..Settings::new(CLUSTER, NODES)? }).await
-    }
-
-    async fn on_loopback(settings: Settings) -> Result<Self, Diagnostic> {
+    /// Starts a cluster, optionally with the secret in a file, and waits until it is ready. If the settings have a
+    /// network, the caller must be inside it.
+    pub async fn start(mut settings: Settings, secret: Option<&Path>) -> Result<Self, Diagnostic> {
+        settings.flags.extend(secret.map(|file| format!("--secret={}", file.display())));
         let processes = Processes::start(settings, TIMEOUT).await?;
-        let client = connect(CLUSTER, processes.links(), false).await?;
-        Ok(Self { client, processes: Some(processes) })
-    }
-
-    /// Starts a cluster, optionally with the secret in a file, and optionally on a network. The caller must be inside
-    /// that network. [`Rig::client_of`] does not know the secret.
-    pub(super) async fn with(
-        slots: u32,
-        secret: Option<&Path>,
-        network: Option<Arc<Network>>,
-    ) -> Result<Self, Diagnostic> {
-        Self::with_secret(Settings { network, ..settings(slots)? }, secret).await
-    }
-
-    /// Starts voters without slots, each with its own share of the CPUs.
-    pub(super) async fn of_voters(secret: &Path) -> Result<Self, Diagnostic> {
-        Self::with_secret(Settings { is_detached: true, ..settings(0)? }, Some(secret)).await
-    }
-
-    async fn with_secret(mut settings: Settings, secret: Option<&Path>) -> Result<Self, Diagnostic> {
-        settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
-        let processes = Processes::start(settings, TIMEOUT).await?;
-        let client_settings = client_settings(CLUSTER, &processes.links(), processes.is_on_network());
-        let client = match secret {
-            Some(file) => Client::connect_with_secret(client_settings, file).await,
-            None => Client::connect_with(client_settings).await,
-        };
-        let client = client.map_err(|error| error.diagnostic().clone())?.timeout(TIMEOUT);
-        Ok(Self { client, processes: Some(processes) })
-    }
-
-    /// Starts a cluster of `nodes` nodes on a network. The caller must be inside that network.
-    pub(super) async fn on(network: Arc<Network>, nodes: usize) -> Result<Self, Diagnostic> {
-        let mut settings = Settings::new(CLUSTER, nodes)?;
-        settings.network = Some(network);
-        let processes = Processes::start(settings, TIMEOUT).await?;
-        let client = connect(CLUSTER, processes.links(), true).await?;
-        Ok(Self { client, processes: Some(processes) })
-    }
-
-    /// Returns another client, which knows only this node.
-    pub(super) async fn client_of(&self, index: usize) -> Result<Client, Diagnostic> {
-        let processes = self.own()?;
-        connect(CLUSTER, vec![processes.link(index)], processes.is_on_network()).await
-    }
-
-    /// Starts the processes of a cluster, and does not wait until they are ready.
-    pub(super) async fn spawn() -> Result<Self, Diagnostic> {
-        let processes = Processes::spawn(Settings::new(CLUSTER, NODES)?)?;
-        let client = connect(CLUSTER, processes.links(), false).await?;
+        let client = connect(CLUSTER, &processes.links(), processes.is_on_network(), secret).await?;
         Ok(Self { client, processes: Some(processes) })
     }
 
@@ -104,11 +41,11 @@ impl Rig {
         let answer = cluster.fetch(status::MEMBERS.at(())).await?;
         let links: Vec<SocketAddr> =
             answer.members.iter().filter_map(|member| member.link.as_ref()?.parse().ok()).collect();
-        Ok(Self { client: connect(&status.cluster, links, false).await?, processes: None })
+        Ok(Self { client: connect(&status.cluster, &links, false, None).await?, processes: None })
     }
 
     /// Returns the index of the working master, as the master itself reports it.
-    pub(super) async fn master(&self) -> Result<usize, Diagnostic> {
+    pub async fn master(&self) -> Result<usize, Diagnostic> {
         let processes = self.own()?;
         let begin = Instant::now();
         while begin.elapsed() < TIMEOUT {
@@ -134,7 +71,7 @@ impl Rig {
     }
 
     /// Restarts the nodes that were killed, and waits until the cluster is complete and idle.
-    pub(super) async fn mend(&mut self) -> Result<(), Diagnostic> {
+    pub async fn mend(&mut self) -> Result<(), Diagnostic> {
         let processes = self.own_mut()?;
         for index in 0..processes.len() {
             if !processes.is_alive(index) {
@@ -160,36 +97,34 @@ impl Rig {
     }
 
     /// Returns the processes of the cluster. Fails if the benchmark has not started them itself, but uses `--node`.
-    pub(super) fn own(&self) -> Result<&Processes, Diagnostic> {
+    pub fn own(&self) -> Result<&Processes, Diagnostic> {
         self.processes.as_ref().ok_or_else(not_ours)
     }
 
-    pub(super) fn own_mut(&mut self) -> Result<&mut Processes, Diagnostic> {
+    pub fn own_mut(&mut self) -> Result<&mut Processes, Diagnostic> {
         self.processes.as_mut().ok_or_else(not_ours)
     }
 }
 
-/// Connects to the nodes of a benchmark. They have a secret if `TENURE_SECRET_FILE` is set.
-pub(super) async fn open(settings: ClientSettings) -> Result<Client, Diagnostic> {
-    let client = match std::env::var_os("TENURE_SECRET_FILE") {
+/// Returns a client of the nodes with these link addresses. Without `secret`, it uses the one in `TENURE_SECRET_FILE`,
+/// as the nodes do.
+pub async fn connect(
+    cluster: &str,
+    links: &[SocketAddr],
+    insecure: bool,
+    secret: Option<&Path>,
+) -> Result<Client, Diagnostic> {
+    let nodes = links.iter().map(ToString::to_string).collect();
+    let settings = ClientSettings { cluster: cluster.to_owned(), nodes, profile: Profile::LAN, insecure };
+    let client = match secret.map(PathBuf::from).or_else(|| std::env::var_os("TENURE_SECRET_FILE").map(PathBuf::from)) {
         Some(file) => Client::connect_with_secret(settings, file).await,
         None => Client::connect_with(settings).await,
     };
-    client.map_err(|error| error.diagnostic().clone())
-}
-
-async fn connect(cluster: &str, links: Vec<SocketAddr>, insecure: bool) -> Result<Client, Diagnostic> {
-    Ok(open(client_settings(cluster, &links, insecure)).await?.timeout(TIMEOUT))
-}
-
-/// Returns the settings of a client.
-fn client_settings(cluster: &str, links: &[SocketAddr], insecure: bool) -> ClientSettings {
-    let nodes = links.iter().map(ToString::to_string).collect();
-    ClientSettings { cluster: cluster.to_owned(), nodes, profile: Profile::LAN, insecure }
+    Ok(client.map_err(|error| error.diagnostic().clone())?.timeout(TIMEOUT))
 }
 
 /// Returns the settings of a cluster whose nodes run up to `slots` tasks concurrently.
-fn settings(slots: u32) -> Result<Settings, Diagnostic> {
+pub fn settings(slots: u32) -> Result<Settings, Diagnostic> {
     let mut settings = Settings::new(CLUSTER, NODES)?;
     settings.allow_exec = true;
     settings.slots = slots;
@@ -200,9 +135,15 @@ fn not_ours() -> Diagnostic {
     Diagnostic::new(Code::Usage, "this benchmark needs a cluster that it has started itself")
 }
 
-pub(super) const CLUSTER: &str = "bench";
+pub const CLUSTER: &str = "bench";
 
-pub(super) const NODES: usize = 3;
+pub const NODES: usize = 3;
+
+/// Slots per node: enough for all tasks in flight, so that the cluster is measured and not its slots.
+pub const SLOTS_MANY: u32 = 128;
+
+/// Slots per node: more than the CPUs of a small machine, because the tasks of a failover wait or do nothing.
+pub const SLOTS_FEW: u32 = 8;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -27,7 +27,7 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
 
 /// Measures only single tasks, with `width` of them in flight. The latency is the time from the submission until the
 /// result is known.
-pub(super) async fn single(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+pub async fn single(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let name = format!("tasks.{width}");
     let load = Load { name: &name, width, length };
     let run_one_task = async |_| rig.client.submit_raw(KIND, "").keep(KEEP).await?.result().await.map(drop);
@@ -36,7 +36,7 @@ pub(super) async fn single(rig: &Rig, width: usize, length: Duration) -> Result<
 
 /// Submits many tasks as a batch, and waits for all results. Returns the time that the submission took, and the total
 /// time.
-pub(super) async fn batch(client: &Client, spec: TaskSpec, count: usize) -> Result<(Duration, Duration), Error> {
+pub async fn batch(client: &Client, spec: TaskSpec, count: usize) -> Result<(Duration, Duration), Error> {
     let begin = Instant::now();
     let mut tasks = Vec::new();
     for piece in vec![TaskSpec { keep: KEEP, ..spec }; count].chunks(TASKS_PER_REQUEST) {

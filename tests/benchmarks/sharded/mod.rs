@@ -1,64 +1,59 @@
-//! Measures sharded actors beside plain ractor_cluster and durable actors, in one run. It needs Linux.
-//!
-//! ```sh
-//! cargo run --release --example actor_speed
-//! SUBSCRIBERS=1 cargo run --release --example actor_speed    # measures subscriptions instead
-//! ```
+//! Benchmark of sharded actors, beside plain ractor_cluster and durable actors in the same run. It needs Linux.
 //!
 //! This process is a node that hosts no actors, so every call crosses a link. Two more processes are the other nodes,
 //! and a fourth is the server of plain ractor_cluster. All messages and replies have 64 bytes.
 
 mod audience;
-mod echo;
+pub(super) mod echo;
 
 use std::error::Error;
 use std::net::TcpListener;
-use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use echo::{CALLERS, DurableEcho, ECHOES, GROUP, Message};
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use ractor::{Actor, ActorRef, call, cast};
 use tenure::Node;
+use tenure_cli::shell::output::ms;
+use tenure_lab::bench::figure::{Figure, median};
+
+use crate::helper::HelperProcess;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-#[tokio::main]
-async fn main() -> Outcome {
-    let arguments = Vec::from_iter(std::env::args().skip(1));
-    match arguments.split_first() {
-        Some((role, port)) if role == "plain" => echo::plain_host(port[0].parse()?).await,
-        Some((index, addresses)) => echo::host(index.parse()?, addresses).await,
-        None => measure().await,
-    }
-}
-
-async fn measure() -> Outcome {
+/// Measures calls, a flood, failovers and idle actors, or else the cost of subscribers.
+pub(super) async fn measure(subscribers: bool) -> Outcome<Vec<Figure>> {
     let home = tempfile::tempdir()?;
     std::env::set_current_dir(&home)?;
     let ports = [free_port()?, free_port()?, free_port()?, free_port()?];
     let addresses = Vec::from_iter(ports[..3].iter().map(|port| format!("127.0.0.1:{port}")));
-    let mut hosts = vec![Process::start("1", &addresses)?, Process::start("2", &addresses)?];
-    let _plain_host = Process::start("plain", &[ports[3].to_string()])?;
+    let start_host = |index: usize| {
+        let mut arguments = vec![index.to_string()];
+        arguments.extend(addresses.iter().cloned().chain(subscribers.then(|| "--subscribers".to_owned())));
+        HelperProcess::start("sharded-host", &arguments)
+    };
+    let mut hosts = vec![start_host(1)?, start_host(2)?];
+    let _plain_host = HelperProcess::start("plain-host", &[ports[3].to_string()])?;
     let node = echo::node(0, &addresses).start().await?;
     balanced(&node).await?;
-    if std::env::var_os(echo::WITH_SUBSCRIBERS).is_some() {
+    if subscribers {
         return audience::measure(&node).await;
     }
 
-    compare_calls(&node, ports[3]).await?;
-    flood(&node, &hosts).await?;
+    let mut figures = compare_calls(&node, ports[3]).await?;
+    figures.extend(flood(&node, &hosts).await?);
     for round in 0..6 {
         let index = round % 2 + 1;
-        fail_over(&node, index, hosts.remove(index - 1)).await?;
-        hosts.insert(index - 1, Process::start(&index.to_string(), &addresses)?);
+        figures.push(fail_over(&node, index, hosts.remove(index - 1)).await?);
+        hosts.insert(index - 1, start_host(index)?);
         balanced(&node).await?;
     }
-    idle_actors(&node, &hosts).await
+    figures.push(idle_actors(&node, &hosts).await?);
+    Ok(figures)
 }
 
-/// Measures the three kinds of actor in turns, and prints the medians of five rounds.
-async fn compare_calls(node: &Node, plain_port: u16) -> Outcome {
+/// Measures the three kinds of actor in turns, and returns the medians of five rounds.
+async fn compare_calls(node: &Node, plain_port: u16) -> Outcome<Vec<Figure>> {
     let (server, _) = Actor::spawn(None, echo::plain_server("caller", 0), ()).await?;
     ractor_cluster::client_connect(&server, ("127.0.0.1", plain_port)).await?;
     while ractor::pg::get_members(&GROUP.into()).len() < CALLERS {
@@ -68,6 +63,7 @@ async fn compare_calls(node: &Node, plain_port: u16) -> Outcome {
     let echoes = node.client().sharded::<Message>(ECHOES)?;
     let sharded: Vec<_> = (0..CALLERS).map(|key| echoes.actor(key.to_string())).collect::<Result<_, _>>()?;
 
+    let mut figures = Vec::new();
     for callers in [1, CALLERS] {
         let mut rounds = [const { Vec::new() }; 3];
         for _ in 0..5 {
@@ -81,17 +77,14 @@ async fn compare_calls(node: &Node, plain_port: u16) -> Outcome {
             };
             rounds[2].push(rate(&keys, call).await?);
         }
-        // Index 2 is the median of the five rounds.
-        let [plain, sharded, durable] = rounds.map(|mut rates| *rates.select_nth_unstable_by(2, f64::total_cmp).1);
-        println!(
-            "{callers} callers, calls per second: ractor_cluster {plain:.0}, sharded {sharded:.0}, durable {durable:.0}; \
-             sharded has {:.2} of ractor_cluster's rate, and {:.1} times that of durable actors",
-            sharded / plain,
-            sharded / durable
-        );
+        let [plain, sharded, durable] = rounds.map(median);
+        for (name, rate) in [("plain", plain), ("sharded", sharded), ("durable", durable)] {
+            figures.push(Figure::new(format!("sharded.call_{callers}.{name}"), rate, "1/s"));
+        }
+        figures.push(Figure::new(format!("sharded.call_{callers}.ratio"), sharded / plain, ""));
     }
     server.stop(None);
-    Ok(())
+    Ok(figures)
 }
 
 /// Calls each target from a task of its own for a second, and returns the calls per second.
@@ -114,7 +107,7 @@ async fn rate<T: Clone + Send + 'static, F: Future<Output = bool> + Send + 'stat
 }
 
 /// Casts a million messages of 1 KiB to an actor that handles a hundred per second.
-async fn flood(node: &Node, hosts: &[Process]) -> Outcome {
+async fn flood(node: &Node, hosts: &[HelperProcess]) -> Outcome<[Figure; 3]> {
     let pids = Vec::from_iter(hosts.iter().map(|host| host.0.id()).chain([std::process::id()]));
     let before: Vec<_> = pids.iter().map(|pid| memory_kib(*pid, "VmRSS")).collect::<Outcome<_>>()?;
     let epoch = async || node.status().await.map(|status| status.epoch);
@@ -125,14 +118,16 @@ async fn flood(node: &Node, hosts: &[Process]) -> Outcome {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let growth = pids.iter().zip(before).map(|(pid, before)| Ok((memory_kib(*pid, "VmHWM")? - before) / 1024));
-    let growth: Vec<_> = growth.collect::<Outcome<_>>()?;
-    let elections = if epoch().await == first_epoch { "no election" } else { "AN ELECTION" };
-    println!("flood: {} dropped, {elections}, the hosts and the sender grew by {growth:?} MiB", echoes.dropped());
-    Ok(())
+    let growth: Vec<u64> = growth.collect::<Outcome<_>>()?;
+    Ok([
+        Figure::new("sharded.flood.dropped", echoes.dropped() as f64, ""),
+        Figure::new("sharded.flood.had_election", f64::from(u8::from(epoch().await != first_epoch)), ""),
+        Figure::new("sharded.flood.rss_growth", growth.into_iter().max().unwrap_or_default() as f64, "MiB"),
+    ])
 }
 
-/// Kills a host, and prints the time until one of its actors answers again.
-async fn fail_over(node: &Node, index: usize, host: Process) -> Outcome {
+/// Kills a host, and returns the time until one of its actors answers again.
+async fn fail_over(node: &Node, index: usize, host: HelperProcess) -> Outcome<Figure> {
     let (client, name) = (node.client(), format!("n{index}"));
     let shards = client.shards("echo", 256);
     let set = shards.holders().await?;
@@ -151,19 +146,17 @@ async fn fail_over(node: &Node, index: usize, host: Process) -> Outcome {
         }
     }
     let (took, was_master) = (began.elapsed(), node.status().await.map(|status| status.epoch) != epoch);
-    println!("killed {}: its actor answered after {took:.0?}", if was_master { "the master" } else { "a follower" });
-    Ok(())
+    Ok(Figure::new(if was_master { "sharded.master_killed" } else { "sharded.host_killed" }, ms(took), "ms"))
 }
 
-/// Starts many actors, and prints the memory that each one takes on its host.
-async fn idle_actors(node: &Node, hosts: &[Process]) -> Outcome {
+/// Starts many actors, and returns the memory that each one takes on its host.
+async fn idle_actors(node: &Node, hosts: &[HelperProcess]) -> Outcome<Figure> {
     const COUNT: u64 = 100_000;
     let memory = || hosts.iter().map(|host| memory_kib(host.0.id(), "VmRSS")).sum::<Outcome<u64>>();
     let (before, echoes) = (memory()?, node.client().sharded::<Message>(ECHOES)?);
     let start = |key| echoes.call(format!("idle-{key}"), |reply| Message::Echo(Vec::new(), reply));
     stream::iter(0..COUNT).map(start).buffer_unordered(CALLERS).try_for_each(async |_| Ok(())).await?;
-    println!("an idle actor takes {:.1} KiB", (memory()? - before) as f64 / COUNT as f64);
-    Ok(())
+    Ok(Figure::new("sharded.rss_each", (memory()? - before) as f64 / COUNT as f64, "KiB"))
 }
 
 /// Waits until each of the two hosts has half of the shards.
@@ -183,20 +176,4 @@ fn memory_kib(pid: u32, field: &str) -> Outcome<u64> {
 
 fn free_port() -> Outcome<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-}
-
-/// Another copy of this program. It is killed when this is dropped.
-struct Process(Child);
-
-impl Process {
-    fn start(role: &str, arguments: &[String]) -> Outcome<Self> {
-        Ok(Self(Command::new(std::env::current_exe()?).arg(role).args(arguments).spawn()?))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
