@@ -11,6 +11,7 @@ mod history;
 mod txn;
 mod watch;
 
+use std::fmt::NumBuffer;
 use std::future::ready;
 use std::time::Duration;
 
@@ -216,7 +217,7 @@ fn written_response(key: &str, revision: Revision, is_new: bool) -> CustomRespon
 }
 
 fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {
-    let tag = ["\"", itoa::Buffer::new().format(revision.0), "\""].concat();
+    let tag = ["\"", revision.0.format_into(&mut NumBuffer::new()), "\""].concat();
     [
         (REVISION, revision_value(revision)),
         (header::ETAG, HeaderValue::try_from(tag).expect("digits are valid in a header")),
@@ -224,7 +225,7 @@ fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {
 }
 
 fn revision_value(revision: Revision) -> HeaderValue {
-    HeaderValue::from_str(itoa::Buffer::new().format(revision.0)).expect("digits are valid in a header")
+    HeaderValue::from_str(revision.0.format_into(&mut NumBuffer::new())).expect("digits are valid in a header")
 }
 
 /// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
