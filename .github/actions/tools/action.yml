@@ -5,7 +5,7 @@ runs:
   steps:
     - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt && rustup default 1.100
       shell: bash
-    - uses: actions/setup-python@v6
+    - uses: actions/setup-python@v7
       with:
         python-version: "3.11"
     - uses: mamba-org/setup-micromamba@v3
