@@ -57,7 +57,10 @@ static CAN_DROP: LazyLock<bool> = LazyLock::new(|| {
         Command::new(SETPRIV[0]).args(&SETPRIV[1..]).args(["sh", "-c", r#"exec "$0" --version"#, BINARY]).output();
     let can_drop = trial.as_ref().is_ok_and(|trial| trial.status.success());
     if !can_drop {
-        let why = format!("running the binary without root's capabilities needs `setpriv`: {trial:?}");
+        let why = format!(
+            "running the binary without root's capabilities needs `setpriv`, and `chmod o+x` on each directory \
+             above {BINARY} that root does not own: {trial:?}"
+        );
         assert!(!std::env::var("TENURE_NETNS").is_ok_and(|word| word == "require"), "{why}");
         skipped(&why);
     }
