@@ -1,7 +1,8 @@
 //! The recorder of the binary: it keeps what all crates report through the `metrics` facade.
 //!
-//! `metrics-exporter-prometheus` does the same, but first calibrates a clock by spinning for up to 200 ms. That was a
-//! third of the CPU time with which a node starts.
+//! `metrics-exporter-prometheus` 0.19 does the same, but needs 2,600 instructions for the three histograms of a commit
+//! instead of 1,200 (callgrind). That adds about 1 % to a write. It also needs a timer that empties its buffers,
+//! and calibrates a clock when it starts. That usually takes 1 ms, but may take 200 ms.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
