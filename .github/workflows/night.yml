@@ -38,4 +38,6 @@ jobs:
       # A test of certificates needs OpenSSL 3.
       - run: brew install openssl@3 && echo "$(brew --prefix openssl@3)/bin" >>"$GITHUB_PATH"
       # The excluded crates have tests that need Linux.
-      - run: cargo test --locked --no-fail-fast --workspace --exclude tenure --exclude tenure-actors --exclude tenure-sdk
+      - run: >-
+          cargo test --locked --no-fail-fast --workspace
+          --exclude tenure --exclude tenure-actors --exclude tenure-sdk --exclude tenure-examples

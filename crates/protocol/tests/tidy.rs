@@ -22,7 +22,7 @@ const LAYERS: [(&str, &str); 15] = [
     ("crates/sdk", "state protocol security platform actors api"),
     ("crates/harness", "state protocol platform api sdk"),
     ("crates/cli", "state protocol security platform zookeeper actors api sdk"),
-    ("crates/lab", "state protocol security platform zookeeper render api sdk harness cli"),
+    ("crates/lab", "state protocol platform render api sdk harness cli"),
     ("node", "state protocol security macros platform render zookeeper membership actors api sdk harness cli lab"),
 ];
 
