@@ -36,7 +36,7 @@ def gaps(browser: Browser) -> None:
     removed = {"text": "old files were removed", "until": "2026-01-01T00:00:00Z"}
     first = json.dumps({"tasks": [late], "gaps": [restart], "next": "7"})
     second = json.dumps({"tasks": [early], "gaps": [restart, removed], "next": None})
-    browser.intercept(":history", f"Response.json(url.includes('before=7') ? {second} : {first})")
+    browser.intercept(":history", f"Response.json(url.includes('after=7') ? {second} : {first})")
     browser.go(f"schedules/{NAME}")
     rows = browser.run("[...document.querySelectorAll('td:first-child')].map((cell) => cell.textContent)")
     assert rows == ["t5", "⚠ gap", "t2", "⚠ gap"], rows

@@ -55,7 +55,7 @@ def search(browser: Browser, run: str) -> None:
         browser.wait(f"decodeURIComponent(location.hash) === {json.dumps(address)}")
     # A key that is far back in the history wins over a kind.
     late = f"new Promise((done) => {{ window.release = () => done(Response.json({{ id: '{run}' }})); }})"
-    browser.intercept(":find", f"url.includes('before=7') ? {late} : Response.json({{ id: null, next: 7 }})")
+    browser.intercept(":find", f"url.includes('after=7') ? {late} : Response.json({{ id: null, next: 7 }})")
     browser.search("tenure.echo")
     browser.expect("Searching the history", "Show the tasks of this type instead")
     browser.wait("window.release !== undefined")

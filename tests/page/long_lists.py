@@ -84,13 +84,13 @@ def many_claims(browser: Browser) -> None:
     """The holders have pages, and the list of waiters says that it is cut."""
     first = {
         "holders": [{"fence": 7, "claim": "c7"}],
-        "more": True,
+        "next": "f7",
         "waiting": 1500,
         "waiters": [{"claim": "c9"}] * 1000,
     }
-    second = {**first, "holders": [{"fence": 8, "claim": "c8"}], "more": False}
+    second = {**first, "holders": [{"fence": 8, "claim": "c8"}], "next": None}
     browser.intercept(
-        "/v1/locks/", f"Response.json(url.includes('after_fence=7') ? {json.dumps(second)} : {json.dumps(first)})"
+        "/v1/locks/", f"Response.json(url.includes('after=f7') ? {json.dumps(second)} : {json.dumps(first)})"
     )
     browser.expect("the first 100 of 1,500", within="#waiters")
     browser.click("Next page")

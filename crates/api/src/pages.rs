@@ -3,7 +3,7 @@
 //! `Page` is implemented by the response of such a list and `Paged` by its query, so that one loop can follow any list.
 //! `Rows` lets a caller receive each row together with the JSON that the node has sent for it.
 
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Code, Diagnostic};
 
 /// A response that has rows.
 pub trait Rows {
@@ -16,8 +16,27 @@ pub trait Page {
     /// Returns the number of rows.
     fn count(&self) -> usize;
 
-    /// Returns the position at which the next page begins, if there may be one. `limit` is the limit in the request.
-    fn next(&self, limit: usize) -> Option<&str>;
+    /// Returns the value of `after` for the next page, if there may be one.
+    fn next(&self) -> Option<&str>;
+
+    /// Returns true if rows may follow, whatever [`Page::next`] says. `limit` is the limit in the request. This is for
+    /// the lists in which a node of 0.11.0 sends no `next`.
+    fn is_partial(&self, _limit: usize) -> bool {
+        false
+    }
+}
+
+/// Returns the `next` of a page.
+///
+/// # Errors
+///
+/// If the page is partial and has no `next`, because its node is too old.
+pub fn continuation(next: Option<&str>, is_partial: bool) -> Result<Option<&str>, Diagnostic> {
+    if is_partial && next.is_none() {
+        return Err(Diagnostic::new(Code::Usage, "cannot read the rest of the list, because the node is too old")
+            .hint(concat!("upgrade the nodes to release ", env!("CARGO_PKG_VERSION"))));
+    }
+    Ok(next)
 }
 
 /// The query of a list that has pages.
@@ -33,31 +52,35 @@ pub trait Paged {
     fn move_to(&mut self, next: &str) -> Result<(), Diagnostic>;
 }
 
-/// Implements [`Rows`] for a response whose type parameter is its row. With `next`, also implements [`Page`]: `in`
-/// names the field with the rows, and the closure after `next` is the body of [`Page::next`].
+/// Implements [`Rows`] for a response whose type parameter is its row. With `in`, which names the field with the rows,
+/// also implements [`Page`]. The closure after `partial` is the body of [`Page::is_partial`].
 macro_rules! rows {
     ($answer:ident<$row:ty>) => {
         impl $crate::pages::Rows for $answer<$row> {
             type Documented = $answer<$crate::types::Document<$row>>;
         }
     };
-    ($answer:ident<$row:ty> in $rows:ident, next |$page:ident, $limit:pat_param| $next:expr) => {
+    ($answer:ident<$row:ty> in $rows:ident $(, partial |$page:ident, $limit:pat_param| $is_partial:expr)?) => {
         rows!($answer<$row>);
 
-        impl<T: std::borrow::Borrow<$row>> $crate::pages::Page for $answer<T> {
+        impl<T> $crate::pages::Page for $answer<T> {
             fn count(&self) -> usize {
                 self.$rows.len()
             }
 
-            fn next(&self, $limit: usize) -> Option<&str> {
-                let $page = self;
-                $next
+            fn next(&self) -> Option<&str> {
+                self.next.as_deref()
             }
+
+            $(fn is_partial(&self, $limit: usize) -> bool {
+                let $page = self;
+                $is_partial
+            })?
         }
     };
 }
 
-/// Implements [`Paged`] for a query that has a `limit`, and a string in `after`.
+/// Implements [`Paged`] for a query that has the fields `limit` and `after`.
 macro_rules! paged {
     ($query:ident) => {
         impl $crate::pages::Paged for $query {
@@ -66,7 +89,7 @@ macro_rules! paged {
             }
 
             fn move_to(&mut self, next: &str) -> Result<(), $crate::diagnostic::Diagnostic> {
-                self.after = Some(next.to_owned());
+                self.after = $crate::endpoint::query::QueryParameter::read(next)?;
                 Ok(())
             }
         }

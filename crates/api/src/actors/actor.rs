@@ -25,8 +25,8 @@ endpoints! {
     };
 }
 
-rows!(ActorKinds<ActorKind> in kinds, next |page, _| page.next.as_deref());
-rows!(Actors<ActorRow> in actors, next |page, _| page.next.as_deref());
+rows!(ActorKinds<ActorKind> in kinds);
+rows!(Actors<ActorRow> in actors);
 
 /// One page of the durable actor types, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

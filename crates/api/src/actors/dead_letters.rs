@@ -21,7 +21,7 @@ endpoints! {
         POST "/v1/dead-letters/{kind}/remove", "removeDeadLetters";
 }
 
-rows!(DeadLetters<DeadLetter> in dead_letters, next |page, _| page.next.as_deref());
+rows!(DeadLetters<DeadLetter> in dead_letters);
 
 /// One page of the dead letters of an actor type, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ endpoints! {
     LIST: Endpoint<(), PageQuery, Singletons> = GET "/v1/singletons", "listSingletons";
 }
 
-rows!(Singletons<Singleton> in singletons, next |page, _| page.next.as_deref());
+rows!(Singletons<Singleton> in singletons);
 
 /// One page of the singletons, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -17,10 +17,11 @@ use tenure_state::bounds::MAX_KEEP;
 
 use super::{Cluster, LONG_POLL, Request};
 use crate::actors::messages::FREE_KEY;
-use crate::coordination::rights::{self, RightQuery};
+use crate::coordination::rights::{self, RightPosition, RightQuery};
 use crate::diagnostic::Diagnostic;
+use crate::endpoint::query::QueryParameter;
 use crate::endpoint::{Endpoint, Fills, Input, Name, UnparsedBody};
-use crate::pages::{Page, Paged};
+use crate::pages::{Page, Paged, continuation};
 use crate::tasks::task::{self, TaskQuery};
 use crate::types::{Document, Holder, NewMessage, Right, Task, millis};
 
@@ -122,17 +123,17 @@ impl Cluster {
     ///
     /// See [`Cluster::send`].
     pub async fn holders(&self, right: &RightId) -> Result<Right<Document<Holder>>, Diagnostic> {
-        let page = |after_fence: Option<tenure_protocol::Fence>| {
-            let query = RightQuery { after_fence, waiters: after_fence.is_none(), ..Default::default() };
+        let page = |after: Option<RightPosition>| {
+            let query = RightQuery { after, waiters: after.is_none(), ..Default::default() };
             self.call(rights::GET.rows(), right, &query)
         };
         let mut whole = page(None).await?;
-        while whole.more {
-            let Some(last) = whole.holders.last() else { break };
-            let next = page(Some(tenure_protocol::Fence(last.fence))).await?;
-            if next.revision == whole.revision {
-                whole.holders.extend(next.holders);
-                whole.more = next.more;
+        while let Some(after) = continuation(whole.next.as_deref(), whole.more)? {
+            let after: Option<RightPosition> = QueryParameter::read(after)?;
+            let rest = page(after).await?;
+            if rest.revision == whole.revision {
+                whole.holders.extend(rest.holders);
+                (whole.next, whole.more) = (rest.next, rest.more);
             } else {
                 whole = page(None).await?;
             }
@@ -167,7 +168,7 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
         // `write` adds the query to the request, and `answering` only sets the type of the response.
         let page: A = self.cluster.fetch(Q::write(&self.query, self.request.clone()).answering()).await?;
         self.left = self.left.saturating_sub(u32::try_from(page.count()).unwrap_or(u32::MAX));
-        match page.next(limit as usize) {
+        match continuation(page.next(), self.left > 0 && page.is_partial(limit as usize))? {
             Some(next) => self.query.move_to(next)?,
             None => self.left = 0,
         }

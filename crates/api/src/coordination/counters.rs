@@ -24,7 +24,7 @@ query! {
 }
 
 paged!(CountersQuery);
-rows!(Counters<Counter> in counters, next |page, _| page.next.as_deref());
+rows!(Counters<Counter> in counters);
 
 /// One page of counters, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

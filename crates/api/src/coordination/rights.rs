@@ -3,13 +3,16 @@
 //! A session makes a *claim* on a primitive, and holds the primitive once the claim is granted. A *once* is a primitive
 //! for work that must be completed one time: it has one holder at a time, until a holder records the outcome.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_protocol::{Fence, Revision};
 use tenure_state::{Mode, RightId, RightLine};
 
+use crate::diagnostic::Diagnostic;
 pub use crate::endpoint::KINDS;
+use crate::endpoint::query::QueryParameter;
 use crate::endpoint::{Name, UnparsedBody, Upload};
 #[cfg(test)]
 use crate::keys::idempotency;
@@ -113,9 +116,10 @@ fn describe_claim(operation: &mut crate::openapi::OpenApiOperation<'_>) {
 query! {
     /// The query of [`GET`].
     RightQuery {
-        /// With `wait`: responds as soon as the primitive has changed after this revision.
-        after: Option<Revision>,
-        /// Returns the holders after this fencing token.
+        /// The `next` of the previous page. Or, with `wait`, a revision: the node then responds as soon as the
+        /// primitive has changed after it.
+        after: Option<RightPosition>,
+        /// Deprecated: use `after`. Returns the holders after this fencing token.
         after_fence: Option<Fence>,
         /// The maximum time to wait for a change, up to two minutes.
         wait: Option<Duration>,
@@ -132,6 +136,38 @@ impl RightQuery {
     #[must_use]
     pub fn watched(&self) -> Option<&str> {
         self.watch.as_deref().filter(|word| !["false", "0"].contains(word))
+    }
+}
+
+/// The parameter `after` of a [`RightQuery`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RightPosition {
+    /// A state of the primitive, written as `17`.
+    Revision(Revision),
+    /// The last holder of a page, written as `f17`.
+    Holder(Fence),
+}
+
+impl fmt::Display for RightPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Revision(revision) => write!(f, "{}", revision.0),
+            Self::Holder(fence) => write!(f, "f{}", fence.0),
+        }
+    }
+}
+
+impl QueryParameter for Option<RightPosition> {
+    fn read(text: &str) -> Result<Self, Diagnostic> {
+        Ok(match text.strip_prefix('f') {
+            Some(fence) => <Option<Fence> as QueryParameter>::read(fence)?.map(RightPosition::Holder),
+            None if text.is_empty() => None,
+            None => <Option<Revision> as QueryParameter>::read(text)?.map(RightPosition::Revision),
+        })
+    }
+
+    fn write(&self) -> Option<String> {
+        self.map(|position| position.to_string())
     }
 }
 
@@ -168,9 +204,8 @@ query! {
     }
 }
 
-// A client can read the list page by page. After a full page, the next one begins after its last primitive.
 paged!(RightsQuery);
-rows!(Rights<RightRow> in rights, next |page, limit| page.rights.get(limit - 1).map(|last| &*last.borrow().right));
+rows!(Rights<RightRow> in rights, partial |page, limit| page.rights.len() >= limit);
 
 /// A session's request for a lock or another coordination primitive, for example the body of `POST /v1/locks/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -286,7 +321,9 @@ pub struct Right<H = Holder> {
     pub revision: u64,
     /// The holders, sorted by fencing token.
     pub holders: Vec<H>,
-    /// True if there are more holders. To get the next page, pass the last holder's `fence` as `after_fence`.
+    /// The value of `after` for the next page, if there may be more holders.
+    pub next: Option<String>,
+    /// Deprecated: use `next`. True if there is a next page.
     pub more: bool,
     /// The number of waiting claims.
     pub waiting: u64,
@@ -404,6 +441,8 @@ pub struct Rights<T = RightRow> {
     pub schema: Schema,
     /// The primitives.
     pub rights: Vec<T>,
+    /// The value of `after` for the next page, if there may be more primitives.
+    pub next: Option<String>,
 }
 
 /// A coordination primitive in a list.

@@ -54,7 +54,7 @@ query! {
 }
 
 paged!(SessionsQuery);
-rows!(Sessions<Session> in sessions, next |page, limit| page.sessions.get(limit - 1).map(|last| &*last.borrow().session));
+rows!(Sessions<Session> in sessions, partial |page, limit| page.sessions.len() >= limit);
 
 /// The body of `POST /v1/sessions`, which opens a session.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -186,6 +186,8 @@ pub struct Sessions<T = Session> {
     pub schema: Schema,
     /// The sessions.
     pub sessions: Vec<T>,
+    /// The value of `after` for the next page, if there may be more sessions.
+    pub next: Option<String>,
 }
 
 /// A session that was just ended.

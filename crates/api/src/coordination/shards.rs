@@ -54,7 +54,7 @@ query! {
     }
 }
 
-rows!(ShardSets<ShardSetRow> in sets, next |page, _| page.next.as_deref());
+rows!(ShardSets<ShardSetRow> in sets);
 
 /// The body of `PUT /v1/shards/{name}/members/{session}`, which joins a shard set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -171,7 +171,7 @@ impl QueryParameter for Option<Revision> {
 
 impl QueryParameter for Option<Fence> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
-        let fence = number(text, "a fence").map_err(|why| why.hint("send the `fence` of the last of the `holders`"))?;
+        let fence = number(text, "a fence").map_err(|why| why.hint("send the `next` of the last page as `after`"))?;
         Ok(Some(Fence(fence)))
     }
 

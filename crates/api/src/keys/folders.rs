@@ -27,7 +27,7 @@ query! {
 }
 
 paged!(FoldersQuery);
-rows!(Level<LevelEntry> in entries, next |page, _| page.next.as_deref());
+rows!(Level<LevelEntry> in entries);
 
 /// One page of the directories and keys at one level, sorted by name.
 ///

@@ -107,9 +107,8 @@ query! {
     ignores |query| if query.watch { &["limit"] } else { &["from", "wait"] }
 }
 
-// These let a client read all pages: while a page has `more`, its last key becomes `after` of the next query.
 paged!(KeysQuery);
-rows!(Keys<Key> in keys, next |page, _| page.keys.last().filter(|_| page.more).map(|last| &*last.borrow().key));
+rows!(Keys<Key> in keys, partial |page, _| page.more);
 rows!(KeyChanges<KeyChange>);
 
 query! {
@@ -181,7 +180,9 @@ pub struct Keys<T = Key> {
     pub schema: Schema,
     /// The keys.
     pub keys: Vec<T>,
-    /// True if there are more keys after the last one of this page.
+    /// The value of `after` for the next page, if there may be more keys.
+    pub next: Option<String>,
+    /// Deprecated: use `next`. True if there is a next page.
     pub more: bool,
     /// The revision of the state that was read.
     pub revision: u64,

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tenure_protocol::{Fence, Revision, TaskId};
 use tenure_state::RightKind;
 
+use crate::coordination::rights::RightPosition;
 use crate::endpoint::{Route, UnparsedBody, Upload, word_of};
 use crate::request::RawResponse;
 
@@ -271,7 +272,7 @@ macro_rules! forms {
 
 forms! {
     ParameterStyle::Flag => bool, Option<bool>;
-    ParameterStyle::Text => Option<String>;
+    ParameterStyle::Text => Option<String>, Option<RightPosition>;
     ParameterStyle::Number => Option<u32>, Option<u64>, Option<Revision>, Option<Fence>;
     ParameterStyle::Duration => Option<Duration>;
     ParameterStyle::Id('t') => Option<TaskId>;

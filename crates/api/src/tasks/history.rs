@@ -6,9 +6,6 @@
 use serde::{Deserialize, Serialize};
 use tenure_protocol::{TaskId, task_history};
 
-use crate::diagnostic::Diagnostic;
-use crate::endpoint::query::QueryParameter;
-use crate::pages::Paged;
 use crate::parse::date_text;
 use crate::types::{Schema, TaskState};
 
@@ -29,6 +26,8 @@ query! {
         /// The idempotency key. This parameter is required.
         key: Option<String>,
         /// The value of `next` from the previous response.
+        after: Option<u64>,
+        /// Deprecated: the same as `after`.
         before: Option<u64>,
     }
 }
@@ -54,6 +53,8 @@ query! {
         /// Selects only tasks that finished before this time. The format is the same as for `since`.
         until: Option<String>,
         /// The value of `next` from the previous page.
+        after: Option<u64>,
+        /// Deprecated: the same as `after`.
         before: Option<u64>,
         /// The maximum number of items to return.
         limit: Option<u32>,
@@ -66,18 +67,8 @@ query! {
     }
 }
 
-impl Paged for TaskHistoryQuery {
-    fn set_limit(&mut self, limit: u32) {
-        self.limit = Some(limit);
-    }
-
-    fn move_to(&mut self, next: &str) -> Result<(), Diagnostic> {
-        self.before = QueryParameter::read(next)?;
-        Ok(())
-    }
-}
-
-rows!(TaskHistory<PastTask> in tasks, next |page, _| page.next.as_deref());
+paged!(TaskHistoryQuery);
+rows!(TaskHistory<PastTask> in tasks);
 
 /// The result of a search by idempotency key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -91,7 +82,7 @@ pub struct FoundWork {
     pub id: Option<String>,
     /// The state of the task, if it is known from the task's record or from the history.
     pub state: Option<TaskState>,
-    /// If the search is not complete, the value of `before` with which to continue it.
+    /// If the search is not complete, the value of `after` with which to continue it.
     pub next: Option<u64>,
 }
 
@@ -109,7 +100,7 @@ pub struct TaskHistory<T = PastTask> {
     pub tasks: Vec<T>,
     /// The periods covered by this page for which tasks may be missing.
     pub gaps: Vec<HistoryGap>,
-    /// The value of `before` for the next page, if there may be more tasks.
+    /// The value of `after` for the next page, if there may be more tasks.
     pub next: Option<String>,
 }
 

@@ -37,7 +37,7 @@ endpoints! {
     UNDRAIN_NODE: Endpoint<Name, (), DrainedNode> = POST "/v1/nodes/{node}/undrain", "undrainNode", repeatable;
 }
 
-rows!(Kinds<Kind> in kinds, next |page, _| page.next.as_deref());
+rows!(Kinds<Kind> in kinds);
 
 query! {
     /// The query of [`DRAIN_NODE`].

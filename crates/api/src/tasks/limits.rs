@@ -22,7 +22,7 @@ endpoints! {
     REMOVE: Endpoint<Name, (), Limit> = DELETE "/v1/limits/{name}", "removeLimit";
 }
 
-rows!(Limits<Limit> in limits, next |page, _| page.next.as_deref());
+rows!(Limits<Limit> in limits);
 
 /// The body of `PUT /v1/limits/{name}`. Set a concurrency limit (`at_once`), a rate limit (`starts`), or both.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -53,7 +53,7 @@ endpoints! {
     };
 }
 
-rows!(Schedules<Schedule> in schedules, next |page, _| page.next.as_deref());
+rows!(Schedules<Schedule> in schedules);
 
 query! {
     /// The query of [`GET`].

@@ -85,7 +85,7 @@ query! {
     }
 }
 
-rows!(Steps<Step> in steps, next |page, _| page.next.as_deref());
+rows!(Steps<Step> in steps);
 
 /// One page of the steps of a task, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

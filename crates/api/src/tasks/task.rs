@@ -16,10 +16,7 @@ pub use self::events::*;
 pub use self::logs::*;
 pub use self::status::*;
 pub use self::submission::*;
-use crate::diagnostic::Diagnostic;
-use crate::endpoint::query::QueryParameter;
 use crate::endpoint::{Endpoint, Name, UnparsedBody};
-use crate::pages::Paged;
 use crate::request::RawResponse;
 use crate::types::{ExplainedTask, Schema};
 
@@ -87,9 +84,9 @@ fn traceparent(operation: &mut crate::openapi::OpenApiOperation<'_>) {
 query! {
     /// The query of [`LIST`].
     TasksQuery {
-        /// Returns the items after this one.
+        /// Returns the tasks that follow this one in the list. With `newest`, these are older tasks.
         after: Option<TaskId>,
-        /// Returns the tasks before this one, newest first.
+        /// Deprecated: the same as `after` with `newest`.
         before: Option<TaskId>,
         /// Sorts the tasks newest first.
         newest: bool,
@@ -128,19 +125,8 @@ query! {
     ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since", "since_date"] } else { &["wait"] }
 }
 
-impl Paged for TasksQuery {
-    fn set_limit(&mut self, limit: u32) {
-        self.limit = Some(limit);
-    }
-
-    fn move_to(&mut self, next: &str) -> Result<(), Diagnostic> {
-        let position = if self.newest || self.before.is_some() { &mut self.before } else { &mut self.after };
-        *position = QueryParameter::read(next)?;
-        Ok(())
-    }
-}
-
-rows!(Tasks<Task> in tasks, next |page, _| page.next.as_deref());
+paged!(TasksQuery);
+rows!(Tasks<Task> in tasks);
 rows!(EndedTasks<Task>);
 
 query! {
@@ -160,7 +146,7 @@ pub struct Tasks<T = Task> {
     pub schema: Schema,
     /// The tasks, in the requested order.
     pub tasks: Vec<T>,
-    /// The value of `after` or `before` for the next page, if there may be more tasks.
+    /// The value of `after` for the next page, if there may be more tasks.
     pub next: Option<String>,
 }
 

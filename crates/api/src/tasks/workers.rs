@@ -84,7 +84,7 @@ endpoints! {
     REMOVE: Endpoint<Name, (), ChangedWorker> = DELETE "/v1/workers/{id}", "removeWorker";
 }
 
-rows!(Workers<Worker> in workers, next |page, _| page.next.as_deref());
+rows!(Workers<Worker> in workers);
 
 /// One page of the external workers, sorted by id.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -205,7 +205,7 @@ impl HistorySearchArgs {
         let state = (!state.is_empty()).then(|| Vec::from_iter(state.iter().map(states::word)).join(","));
         let (since, until) = (since.and_then(parse::date_text), until.and_then(parse::date_text));
         let rest = TaskHistoryQuery::default();
-        Ok(TaskHistoryQuery { key, job, schedule, parent, command, kind, state, since, until, before, ..rest })
+        Ok(TaskHistoryQuery { key, job, schedule, parent, command, kind, state, since, until, after: before, ..rest })
     }
 }
 

@@ -321,7 +321,7 @@ fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
                 Code::TooLarge,
                 format!("too many holders to watch: an event can list at most {page_size}"),
             )
-            .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
+            .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after=NEXT`"))
         }
         view => view.map_err(Diagnostic::from),
     }

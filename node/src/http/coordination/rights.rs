@@ -30,7 +30,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::FutureExt as _;
-use tenure_api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
+use tenure_api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightPosition, RightQuery, RightsQuery};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::endpoint::{Name, UnparsedBody, Upload};
 use tenure_api::types;
@@ -193,11 +193,12 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) 
     // Primitives are sorted by kind and then by name, and no name is empty. So the empty name is the position just
     // before the first primitive of the requested kind, and the list starts there at the earliest.
     let after = after.max(kind.map(|kind| RightId::new(kind, "")));
-    let limit = query.limit.unwrap_or(PAGE);
+    let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let rights = state.answer(state.client(&headers).rights(after, limit)).await?;
     let has_wanted_kind = |line: &RightLine| kind.is_none_or(|kind| line.right.kind == kind);
-    let rights = rights.into_iter().take_while(has_wanted_kind).map(RightRow::from).collect();
-    Ok(Rights { schema: Schema, rights })
+    let rights: Vec<RightRow> = rights.into_iter().take_while(has_wanted_kind).map(RightRow::from).collect();
+    let next = rights.get(limit as usize - 1).map(|last| last.right.clone());
+    Ok(Rights { schema: Schema, rights, next })
 }
 
 /// Returns a page of the holders of a primitive, optionally after waiting for a change, or else a stream of events.
@@ -213,14 +214,15 @@ async fn show(
     let client = state.client(&headers);
     let RightQuery { after, after_fence, .. } = query;
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
-    let current_page = page(&client, &right, after_fence.unwrap_or(Fence(0)));
+    let last_holder = if let Some(RightPosition::Holder(fence)) = after { Some(fence) } else { after_fence };
+    let current_page = page(&client, &right, last_holder.unwrap_or(Fence(0)));
     let view = match (after, after_fence) {
         (Some(_), Some(_)) => {
             return Err(Diagnostic::new(Code::Usage, "`after` and `after_fence` cannot be combined")
-                .hint("`after` waits for a change, `after_fence` reads the next page"));
+                .hint("to read the next page, send only its `next` as `after`"));
         }
         // If there is no change in time, the current state is returned.
-        (Some(after), None) if !wait.is_zero() => {
+        (Some(RightPosition::Revision(after)), None) if !wait.is_zero() => {
             let changes = state.await_change(&headers, changed_page(&client, &right, after));
             match tokio::time::timeout(wait, changes).await {
                 Ok(view) => view?,
@@ -388,11 +390,13 @@ fn counter(name: String, answer: StateAnswer) -> HandlerResult<Counter> {
 /// Converts a primitive for a response.
 pub(crate) fn right_answer(right: &RightId, view: RightView) -> Right {
     let (outcome, outcome_encoding) = view.settled.map(|outcome| encoded(&outcome)).unwrap_or_default();
+    let next = view.holders.last().filter(|_| view.has_more).map(|last| RightPosition::Holder(last.fence).to_string());
     Right {
         schema: Schema,
         right: right.to_string(),
         revision: view.revision.0,
         holders: view.holders.into_iter().map(Holder::from).collect(),
+        next,
         more: view.has_more,
         waiting: view.waiting,
         waiters: Vec::new(),
@@ -461,7 +465,7 @@ fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
     number(text, 'c').map(ClaimId)
 }
 
-/// Default number of primitives in one response.
+/// Default and maximum number of primitives in one response.
 const PAGE: u32 = 1_000;
 
 /// The longest wait that a request can ask for.

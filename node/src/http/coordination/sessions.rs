@@ -65,12 +65,13 @@ async fn open(
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery) -> HandlerResult<Sessions> {
-    let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
-    let limit = query.limit.unwrap_or(PAGE);
+    let after = query.after.as_deref().filter(|text| !text.is_empty()).map_or(Ok(SessionId(0)), parse)?;
+    let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
+    let next = sessions.get(limit as usize - 1).map(|last| last.id.to_string());
     let processes = processes(&state, &headers, sessions.iter().map(|view| view.id).collect()).await;
     let with_process = |(view, process)| Session { process, ..session(view, &*state.node) };
-    Ok(Sessions { schema: Schema, sessions: sessions.into_iter().zip(processes).map(with_process).collect() })
+    Ok(Sessions { schema: Schema, sessions: sessions.into_iter().zip(processes).map(with_process).collect(), next })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
@@ -167,7 +168,7 @@ pub(crate) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
 /// Label of a session without a label.
 const UNLABELLED: &str = "http";
 
-/// Default number of sessions in one response.
+/// Default and maximum number of sessions in one response.
 const PAGE: u32 = 1_000;
 
 /// The resolution of cluster time.

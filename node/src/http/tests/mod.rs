@@ -14,6 +14,7 @@ mod keys;
 mod limits;
 mod openapi;
 mod page;
+mod pages;
 mod pauses;
 mod revocation;
 mod rights;
@@ -526,6 +527,18 @@ impl Fixture {
 
     async fn post(&self, path: &str, body: Value) -> Result<Value, Diagnostic> {
         self.cluster.send(Request::post(path).json(&body)).await?.json()
+    }
+
+    /// Reads a list with the loop of the HTTP reference. `path` has a query.
+    async fn all_rows(&self, path: &str, field: &str) -> Vec<Value> {
+        let (mut rows, mut request) = (Vec::new(), Request::get(path));
+        for _ in 0..100 {
+            let page: Value = self.cluster.send(request).await.unwrap().json().unwrap();
+            rows.extend(page[field].as_array().unwrap().iter().cloned());
+            let Some(next) = page.get("next").expect("every page has `next`").as_str() else { return rows };
+            request = Request::get(format!("{path}&after={}", next.replace(' ', "%20")));
+        }
+        panic!("{path} has no last page")
     }
 
     /// Returns the first response, without retries.

@@ -174,23 +174,21 @@ async fn a_large_group_is_shown_page_by_page() {
     for number in 0..20 {
         join(format!("{number:02}{}", "x".repeat(60_000))).await;
     }
-    let (mut values, mut after) = (Vec::new(), 0);
-    loop {
-        let page = fixture.get(&format!("/v1/groups/g?after_fence={after}")).await;
-        let holders = page["holders"].as_array().unwrap();
-        assert!(holders.len() < 20, "a mebibyte, and no more");
-        values.extend(holders.iter().map(|holder| holder["value"].as_str().unwrap()[..2].to_owned()));
-        after = holders.last().unwrap()["fence"].as_u64().unwrap();
-        if page["more"] == false {
-            break;
-        }
-    }
+    let holders = fixture.all_rows("/v1/groups/g?", "holders").await;
+    let values = Vec::from_iter(holders.iter().map(|holder| holder["value"].as_str().unwrap()[..2].to_owned()));
+    let first = fixture.get("/v1/groups/g").await;
+    assert!(first["holders"].as_array().unwrap().len() < 20, "a mebibyte, and no more");
+    // Clients of 0.11.0 continue with `more` and `after_fence`.
+    let last = first["holders"].as_array().unwrap().last().unwrap();
+    let second = fixture.get(&format!("/v1/groups/g?after_fence={}", last["fence"])).await;
+    assert!(first["more"] == true && second["more"] == false);
+    assert_eq!(second["holders"].as_array().unwrap().last(), holders.last());
     assert_eq!(values, (0..20).map(|number| format!("{number:02}")).collect::<Vec<_>>());
     // An incomplete list must not look like a complete one.
     let mut watch = fixture.stream("/v1/groups/g?watch").await;
-    watch.until("after_fence=").await;
+    watch.until("after=NEXT").await;
     assert!(watch.heard.contains("event: problem") && !watch.heard.contains("event: right"), "{}", watch.heard);
-    for wrong in ["/v1/groups/g?after_fence=c7", "/v1/groups/g?after_fence=7&after=7", "/v1/groups/g?watch=change"] {
+    for wrong in ["/v1/groups/g?after=fx", "/v1/groups/g?after_fence=7&after=7", "/v1/groups/g?watch=change"] {
         assert_eq!(fixture.once(Request::get(wrong)).await.unwrap_err().code, Code::Usage, "{wrong}");
     }
 }

@@ -55,22 +55,11 @@ async fn the_cursor_pages_through_all_tasks() {
     for _ in 0..5 {
         fixture.echo().await;
     }
-    let mut orders = Vec::new();
-    for (first, cursor) in [("/v1/tasks?limit=2", "after"), ("/v1/tasks?limit=2&newest", "before")] {
-        let (mut seen, mut path) = (Vec::new(), first.to_owned());
-        loop {
-            let page = fixture.get(&path).await;
-            seen.extend(page["tasks"].as_array().unwrap().iter().map(|task| task["id"].clone()));
-            match page["next"].as_str() {
-                Some(next) => path = format!("/v1/tasks?limit=2&{cursor}={next}"),
-                None => break,
-            }
-        }
-        assert_eq!(seen.len(), 5);
-        orders.push(seen);
-    }
-    orders[1].reverse();
-    assert_eq!(orders[0], orders[1]);
+    let ids = async |path: &str| {
+        Vec::from_iter(fixture.all_rows(path, "tasks").await.into_iter().map(|task| task["id"].clone()))
+    };
+    assert_eq!(ids("/v1/tasks?limit=2").await, ["t1", "t2", "t3", "t4", "t5"]);
+    assert_eq!(ids("/v1/tasks?limit=2&newest").await, ["t5", "t4", "t3", "t2", "t1"]);
     let both = fixture.once(Request::get("/v1/tasks?after=t1&before=t9")).await.unwrap_err();
     assert_eq!(both.code, Code::Usage);
 }

@@ -151,8 +151,8 @@ pub struct JobTasks {
     pub job: Job,
     /// The tasks, each with its `number` and its `summary`.
     pub tasks: Vec<Task>,
-    /// The value of `from` for the next page, if there may be more tasks. With `ended`, this includes tasks that have
-    /// not been added to an open job yet.
+    /// The value of `after` for the next page, if there may be more tasks. It is the number at which that page begins.
+    /// With `ended`, this includes tasks that have not been added to an open job yet.
     pub next: Option<u64>,
 }
 

@@ -65,7 +65,7 @@ endpoints! {
     DELIVER: Endpoint<Name, UnparsedBody<DeliverJobTasks>, Job> = POST "/v1/jobs/{name}/deliver", "deliverJobTasks", repeatable;
 }
 
-rows!(Jobs<Job> in jobs, next |page, _| page.next.as_deref());
+rows!(Jobs<Job> in jobs);
 
 query! {
     /// The query of [`GET`].
@@ -95,6 +95,8 @@ query! {
         id: Option<u64>,
         /// The number of the first task to return. The default is 1.
         from: Option<u64>,
+        /// The value of `next` from the previous page. It takes precedence over `from`.
+        after: Option<u64>,
         /// The maximum number of items: 100 by default, at most 1000. Fewer are returned if the results are large.
         limit: Option<u32>,
         /// Stops before the first task that has not finished.

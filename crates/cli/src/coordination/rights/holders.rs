@@ -5,8 +5,9 @@
 //! list.
 
 use tenure_api::client::{Cluster, LONG_POLL};
-use tenure_api::coordination::rights::{self, RightQuery};
+use tenure_api::coordination::rights::{self, RightPosition, RightQuery};
 use tenure_api::diagnostic::Diagnostic;
+use tenure_api::pages::continuation;
 use tenure_api::types::{Document, Holder, Right, Waiter};
 use tenure_protocol::Revision;
 use tenure_state::RightId;
@@ -78,7 +79,7 @@ async fn next_holders(
     loop {
         let primitive = reconnecting(frame.timeout, &frame.output, || poll(id, shown, revision, cluster)).await?;
         // `poll` returns an incomplete list only if nothing has changed, so such a list is not compared.
-        if !primitive.more && !holders_of(&primitive).eq(holders_of(shown)) {
+        if primitive.next.is_none() && !holders_of(&primitive).eq(holders_of(shown)) {
             return Ok(primitive);
         }
         revision = primitive.revision;
@@ -93,11 +94,12 @@ async fn poll(
     revision: u64,
     cluster: &Cluster,
 ) -> Result<PrimitiveWithHolders, Diagnostic> {
-    let (after, wait) = (Some(Revision(revision)), Some(LONG_POLL));
+    let (after, wait) = (Some(RightPosition::Revision(Revision(revision))), Some(LONG_POLL));
     let query = RightQuery { after, wait, waiters: true, ..RightQuery::default() };
     let page = cluster.poll(rights::GET.rows().request(id, &query), LONG_POLL).await?;
     let is_unchanged = page.revision == revision && holders_of(&page).eq(holders_of(shown).take(page.holders.len()));
-    if page.more && !is_unchanged { cluster.holders(id).await } else { Ok(page) }
+    let is_partial = continuation(page.next.as_deref(), page.more)?.is_some();
+    if is_partial && !is_unchanged { cluster.holders(id).await } else { Ok(page) }
 }
 
 /// Returns the holders for a comparison. A holder's process is read separately, and is missing if its session has just

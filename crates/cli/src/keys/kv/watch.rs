@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tenure_api::client::{Cluster, LONG_POLL};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::keys::kv;
+use tenure_api::pages::continuation;
 use tenure_api::types::{Document, KeyChange, KeyChanges, KeysQuery};
 
 use crate::shell::exit::Exit;
@@ -202,7 +203,7 @@ impl WatchPrinter<'_> {
             }
             let page = reply.answer()?;
             page.keys.iter().for_each(|key| self.show(&key.json, &KeyChange::from((**key).clone()), false));
-            after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
+            after = continuation(page.next.as_deref(), page.more)?.map(str::to_owned);
             if position.pages.is_empty() {
                 position.revision = page.revision;
             }

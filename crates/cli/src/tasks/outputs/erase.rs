@@ -123,9 +123,9 @@ impl<'a> EraseCommand<'a> {
     /// Removes a job, and returns its tasks that this client may erase. They are read from the job before its removal,
     /// because the task history may lack them. A task whose type is hidden from this client's token counts as kept.
     async fn remove_job(&mut self, name: &str, is_forced: bool) -> Result<BTreeSet<TaskId>, Diagnostic> {
-        let mut query = JobTasksQuery { from: Some(1), limit: Some(PAGE), brief: true, ..JobTasksQuery::default() };
+        let mut query = JobTasksQuery { limit: Some(PAGE), brief: true, ..JobTasksQuery::default() };
         let mut members = BTreeSet::new();
-        while query.from.is_some() {
+        loop {
             let page = self.cluster.call(jobs::TASKS, name, &query).await?;
             if !is_forced && matches!(page.job.state, JobState::Open | JobState::Running) {
                 return Err(Diagnostic::new(Code::Conflict, format!("the job {name} is still {}", page.job.state))
@@ -135,7 +135,10 @@ impl<'a> EraseCommand<'a> {
                 let set = if task.kind == HIDDEN { &mut self.kept } else { &mut members };
                 set.extend(parse::task(&task.id));
             }
-            (query.id, query.from) = (Some(page.job.id), page.next);
+            (query.id, query.after) = (Some(page.job.id), page.next);
+            if query.after.is_none() {
+                break;
+            }
         }
         self.cluster.call(jobs::REMOVE, name, &JobIdQuery { id: query.id }).await?;
         Ok(members)

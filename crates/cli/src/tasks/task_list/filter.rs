@@ -60,9 +60,8 @@ impl TaskFilterArgs {
         let after = after.or(task_with_key.map(|task| TaskId(task.0.saturating_sub(1))));
         let before = TaskName::optional_id(self.before.as_ref(), cluster).await?;
         let query = TasksQuery {
-            after,
-            before,
-            newest: before.or(after).is_none(),
+            after: after.or(before),
+            newest: after.is_none(),
             parent: TaskName::optional_id(origin.parent.as_ref(), cluster).await?,
             job: origin.job,
             schedule: origin.schedule,

@@ -78,16 +78,14 @@ async fn member(job: &str, number: u64, cluster: &Cluster) -> Result<Task, Diagn
 /// the last. Also returns the words that say which of these it is.
 async fn notable_member(name: &str, cluster: &Cluster) -> Result<(String, &'static str), Diagnostic> {
     let job = cluster.fetch(jobs::GET.at(name)).await?;
-    // Search for a failed member only if there is one. A response may be empty and still name a number from which to
-    // continue.
-    let mut next = (job.failed + job.lost > 0).then_some(1);
-    while let Some(from) = next {
-        let query = JobTasksQuery { failed: true, ..one_from(from) };
+    // Search for a failed member only if there is one. A page may be empty although more follow.
+    let mut search = (job.failed + job.lost > 0).then(|| JobTasksQuery { failed: true, ..one_from(1) });
+    while let Some(query) = search {
         let mut page = cluster.fetch(jobs::TASKS.request(name, &query)).await?;
         if let Some(task) = page.tasks.pop() {
             return Ok((task.id, "first failed"));
         }
-        next = page.next;
+        search = page.next.map(|next| JobTasksQuery { after: Some(next), ..query });
     }
     match job.first_unfinished {
         Some(id) => Ok((id, "first unfinished")),

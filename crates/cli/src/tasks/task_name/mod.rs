@@ -40,14 +40,14 @@ impl TaskName {
             Self::Id(id) => return Ok((*id, None)),
             Self::Key(key) => key,
         };
-        let mut query = WorkQuery { key: Some(key.clone()), before: None };
+        let mut query = WorkQuery { key: Some(key.clone()), ..WorkQuery::default() };
         loop {
             let found = cluster.call(history::FIND, (), &query).await?;
             if let Some(id) = found.id {
                 return Ok((parse_response_id(&id)?, found.state));
             }
             let Some(next) = found.next else { return Err(Box::pin(unknown(key, cluster)).await) };
-            query.before = Some(next);
+            query.after = Some(next);
         }
     }
 

@@ -56,12 +56,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) ->
     }
     let mut listing = state.client(&headers).kv().list(prefix).after(query.after.as_deref().unwrap_or_default());
     if let Some(limit) = query.limit {
-        listing = listing.limit(limit);
+        listing = listing.limit(limit.max(1));
     }
     listing = if query.keys_only { listing.keys_only() } else { listing };
     let page = state.answer(listing).await?;
-    let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.keys_only)).collect();
-    let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
+    let keys: Vec<Key> = page.entries.iter().map(|(key, value)| document(key, value, !query.keys_only)).collect();
+    let next = keys.last().filter(|_| page.more).map(|last| last.key.clone());
+    let answer = Keys { schema: Schema, keys, next, more: page.more, revision: page.revision.0 };
     Ok(CustomResponse::new(answer).headers(revision_headers(page.revision)))
 }
 

@@ -1,8 +1,8 @@
 // Locks, elections and the other primitives, with their holders, fencing tokens and waiters.
 
 import { enc, read } from "./api.js";
-import { address, chip, detailLink, flow, h, pages, remark, section, table } from "./dom.js";
-import { readPage } from "./paging.js";
+import { address, chip, detailLink, flow, h, pages, parameters, remark, section, table } from "./dom.js";
+import { nextOf, readPage } from "./paging.js";
 import { describer } from "./sessions.js";
 import { shards } from "./shards.js";
 import { number, span } from "./words.js";
@@ -33,7 +33,7 @@ export async function rights({ query }) {
 
 /** @param {string} only a kind, or empty for all kinds @param {URLSearchParams} query */
 async function list(only, query) {
-  const page = await readPage(query, `/v1/rights${only && `?kind=${only}`}`, "rights", { positionOf: (row) => row.right });
+  const page = await readPage(query, `/v1/rights${only && `?kind=${only}`}`, "rights");
   const who = await describer(page.rows);
   const rows = page.rows.map((right) => [
     detailLink(right.name, address("rights", { kind: right.kind, name: right.name })), right.kind,
@@ -46,7 +46,7 @@ async function list(only, query) {
 
 /** @param {string} kind @param {string} name @param {URLSearchParams} query */
 async function holders(kind, name, query) {
-  const right = await read(`/v1/${PATHS[kind]}/${enc(name)}?waiters&after_fence=${enc(query.get("fence") || "0")}`);
+  const right = await read(`/v1/${PATHS[kind]}/${enc(name)}?${parameters({ waiters: "true", after: query.get("after") })}`);
   /** @type {[any[], any[]]} */
   const [held, waiters] = [right.holders, (right.waiters ?? []).slice(0, WAITERS)];
   const who = await describer([...held, ...waiters]);
@@ -54,7 +54,7 @@ async function holders(kind, name, query) {
     h("div", { id: "holders" }, h("h3", {}, "Holders"),
       table(["Client", "Fencing token", "Claim", "Value"],
         held.map((one) => [who(one), one.fence, one.claim, one.value || "–"]), "No client holds it."),
-      pages(query, "fence", right.more ? String(held.at(-1).fence) : null)),
+      pages(query, "after", nextOf(right, right.more))),
     h("div", { id: "waiters" }, h("h3", {}, "Waiters, in their order"),
       table(["Client", "For at least", "Claim"],
         waiters.map((one) => [who(one), span(one.waited_ms), one.claim]), "No client is waiting."),

@@ -34,7 +34,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQu
 async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuery) -> HandlerResult<FoundWork> {
     let key = query.key.ok_or_else(|| Diagnostic::new(Code::Usage, "the parameter `key` is missing"))?;
     let client = state.client(&headers);
-    let newest = state.answer(work::find(&client, &key, query.before, search_time(&client))).await?;
+    let newest = state.answer(work::find(&client, &key, query.after.or(query.before), search_time(&client))).await?;
     let mut found = FoundWork::default();
     found.id = newest.task.map(|task| task.to_string());
     (found.state, found.next) = (newest.stage.map(TaskState::from), newest.next);
@@ -45,7 +45,7 @@ async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuer
 fn search_of(query: TaskHistoryQuery) -> Result<HistorySearch, String> {
     let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
     let mut search = HistorySearch::new(query.limit.unwrap_or(100).clamp(1, LIST_MAX));
-    (search.task, search.key, search.before) = (query.task, non_empty(query.key), query.before);
+    (search.task, search.key, search.before) = (query.task, non_empty(query.key), query.after.or(query.before));
     (search.job, search.schedule, search.kind) =
         (non_empty(query.job), non_empty(query.schedule), non_empty(query.kind));
     (search.command, search.parent, search.roots) = (non_empty(query.command), query.parent, query.roots);

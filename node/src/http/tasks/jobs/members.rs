@@ -69,7 +69,7 @@ fn range(query: &JobTasksQuery) -> HandlerResult<MemberRange> {
         (false, true) => MemberFilter::Dead,
         (false, false) => MemberFilter::All,
     };
-    let (from, limit) = (query.from.unwrap_or(1).max(1), query.limit.unwrap_or(100).clamp(1, LIST_MAX));
+    let (from, limit) = (query.after.or(query.from).unwrap_or(1).max(1), query.limit.unwrap_or(100).clamp(1, LIST_MAX));
     let mut range = MemberRange::new(from, limit, filter);
     range.with_outputs = !query.brief;
     Ok(range)

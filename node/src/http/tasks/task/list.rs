@@ -181,10 +181,11 @@ fn check_key_is_alone(query: &TasksQuery) -> Result<(), Diagnostic> {
 }
 
 fn range_of(query: &TasksQuery) -> Result<TaskRange, Diagnostic> {
-    match (query.after, query.newest || query.before.is_some()) {
-        (Some(_), true) => Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`")),
-        (None, true) => Ok(TaskRange::Before(query.before)),
-        (after, false) => Ok(TaskRange::After(after.unwrap_or_default())),
+    match (query.after, query.before) {
+        (Some(_), Some(_)) => Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before`")
+            .hint("use `newest` and `after` to list the newest tasks first")),
+        (after, None) if !query.newest => Ok(TaskRange::After(after.unwrap_or_default())),
+        (after, before) => Ok(TaskRange::Before(after.or(before))),
     }
 }
 

@@ -124,6 +124,7 @@ async fn results_come_in_order_and_a_reader_waits_for_the_next() {
     let brief = rig.get("/tasks?brief&from=2&limit=1&stale").await;
     check_fields(brief["tasks"][0].clone(), json!({ "number": 2, "summary": "y", "output": null }));
     assert_eq!(brief["next"], 3);
+    assert_eq!(rig.get("/tasks?brief&from=2&limit=1&after=3").await["tasks"][0]["number"], 3);
     check_refusal(rig.send(Method::GET, "/tasks?wait=1s", Value::Null).await, Code::Usage, "needs `ended`");
 }
 

@@ -19,7 +19,7 @@ const SEARCH_MAX = 5000;
 /**
  * Reads until there are `limit` tasks, newest first. A refusal is a part of the answer, so that a cache keeps it.
  * @param {Source} source
- * @param {Filter} filter
+ * @param {Filter} filter its `before` is the position in the address of the view
  * @param {number} limit
  */
 export async function listing(source, filter, limit) {
@@ -29,7 +29,7 @@ export async function listing(source, filter, limit) {
   const isNew = (/** @type {Gap} */ gap) => found.gaps.every((known) => JSON.stringify(known) !== JSON.stringify(gap));
   try {
     for (let request = 0; request < REQUESTS_MAX && performance.now() < end; request += 1) {
-      const range = { before: found.next, limit: String(limit - found.tasks.length) };
+      const range = { before: null, after: found.next, limit: String(limit - found.tasks.length) };
       const { tasks, gaps = [], next } = await read(ROUTES[source] + parameters({ ...filter, ...range }));
       found.tasks.push(...tasks);
       found.gaps.push(...gaps.filter(isNew));

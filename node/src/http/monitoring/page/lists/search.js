@@ -15,7 +15,7 @@ export async function search({ query, redirect }) {
   const text = query.get("text")?.trim() ?? "";
   const [, id, attempt] = /^(t\d+)(?:#(\d+))?$/.exec(text) ?? [];
   if (id || !text) return redirect(id ? address(`tasks/${id}`, { attempt }) : "#/tasks");
-  const key = await lookUp(`/v1/tasks:find?${parameters({ key: text, before: query.get("before") })}`);
+  const key = await lookUp(`/v1/tasks:find?${parameters({ key: text, after: query.get("before") })}`);
   if (key?.id) return redirect(`#/tasks/${key.id}`);
   const [meaning, href] = await other.read(text, () => otherMeaning(text)) ?? [];
   if (key?.next) redirect(address("search", { text, before: String(key.next) }));
