@@ -189,3 +189,7 @@ def shorten(case: Any) -> None:
     if case.headers:
         # With a time limit near zero, 504 is the correct answer.
         case.headers.pop("X-Timeout-Ms", None)
+        # A request that names another cluster would never reach its handler.
+        case.headers.pop("X-Only-Cluster", None)
+        if not (case.method.upper() == "GET" and case.path.startswith("/v1/kv")):
+            case.headers.pop("X-Cluster-Id", None)

@@ -22,17 +22,10 @@ endpoints! {
     GET: Endpoint<Name, (), Session> = GET "/v1/sessions/{id}", "getSession";
 
     /// Renew a session.
-    RENEW: Endpoint<Name, (), Session> = PUT "/v1/sessions/{id}", "renewSession", repeatable { .with(of_cluster) };
+    RENEW: Endpoint<Name, (), Session> = PUT "/v1/sessions/{id}", "renewSession", repeatable;
 
     /// End a session, which removes its keys and releases its claims.
-    END: Endpoint<Name, EndSessionQuery, EndedSession> = DELETE "/v1/sessions/{id}", "endSession" {
-        .with(of_cluster)
-    };
-}
-
-#[cfg(test)]
-fn of_cluster(operation: &mut crate::openapi::OpenApiOperation<'_>) {
-    operation.header("X-Cluster-Id", "The cluster that has opened the session. Any other responds with `no-session`.");
+    END: Endpoint<Name, EndSessionQuery, EndedSession> = DELETE "/v1/sessions/{id}", "endSession";
 }
 
 query! {

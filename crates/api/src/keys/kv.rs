@@ -51,6 +51,7 @@ endpoints! {
     /// Delete a key.
     DELETE: Endpoint<Name, (), WrittenKey> = DELETE "/v1/kv/{*key}", "deleteKey" {
         .header("If-Match", "The revision that the key must have.")
+        .header("If-None-Match", "`*` if the key must not exist.")
         .with(super::idempotency::headers)
     };
 

@@ -92,6 +92,8 @@ impl OpenApiBuilder {
                 "responses": problems.collect::<Map<_, _>>(),
                 "parameters": {
                     "timeout": parameter("header", "X-Timeout-Ms", ParameterStyle::Number, TIMEOUT),
+                    "onlyCluster": parameter("header", "X-Only-Cluster", ParameterStyle::Text, ONLY_CLUSTER),
+                    "sessionCluster": parameter("header", "X-Cluster-Id", ParameterStyle::Text, SESSION_CLUSTER),
                     "stale": parameter("query", "stale", ParameterStyle::Flag, STALE),
                 },
                 "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
@@ -147,6 +149,12 @@ const ABOUT: &str = "Any node accepts requests, and forwards them to the master 
 
 const TIMEOUT: &str =
     "The time limit of the request in milliseconds, excluding any `wait`: 5,000 by default, at most 60,000.";
+
+const ONLY_CLUSTER: &str = "The cluster that the client uses. A node of any other responds with `wrong-cluster`. With \
+    `any`, a node that has a master names its cluster in the same header of the response.";
+
+const SESSION_CLUSTER: &str = "The cluster that has opened the session of the request. Any other responds with \
+    `no-session`. Reads of keys use this header only for watches.";
 
 const STALE: &str = "Reads from the local state of the node, even without a quorum. The response has the header \
     `X-Stale` and the field `stale`.";

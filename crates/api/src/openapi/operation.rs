@@ -46,6 +46,11 @@ impl<'a> OpenApiOperation<'a> {
         let mut parameters: Vec<_> = names.map(|name| path_parameter(path, name)).collect();
         if path.starts_with("/v1/") {
             parameters.push(json!({"$ref": "#/components/parameters/timeout"}));
+            parameters.push(json!({"$ref": "#/components/parameters/onlyCluster"}));
+            // A watch of keys gives this header another meaning, and describes it itself.
+            if !(route.method.is_safe() && path.starts_with("/v1/kv")) {
+                parameters.push(json!({"$ref": "#/components/parameters/sessionCluster"}));
+            }
             if route.method.is_safe() {
                 parameters.push(json!({"$ref": "#/components/parameters/stale"}));
             }

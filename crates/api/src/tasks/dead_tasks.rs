@@ -22,7 +22,9 @@ endpoints! {
     group "tasks";
 
     /// Replay dead tasks, which failed permanently or were lost, by submitting them again.
-    REPLAY: Endpoint<(), UnparsedBody<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable;
+    REPLAY: Endpoint<(), UnparsedBody<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable {
+        .with(super::parent::document)
+    };
 
     /// Remove the records of dead tasks.
     DROP: Endpoint<(), UnparsedBody<WantedDeadTasks>, DroppedTasks> = POST "/v1/tasks:drop", "dropTasks", repeatable;
