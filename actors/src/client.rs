@@ -58,7 +58,8 @@ impl Calls {
 pub struct KeptSession {
     /// The id of the session.
     pub id: SessionId,
-    /// The time until which the session is valid, or the reason why it has ended.
+    /// The time until which the session is valid, or the reason why it has ended. After a loss through
+    /// [`SessionLoss::Silence`], the channel stays open for as long as the owner still has to end the session.
     pub validity: watch::Receiver<Validity>,
     /// The clock that this time refers to.
     pub clock: Clock,
@@ -116,7 +117,8 @@ impl ClientHandle {
         self.ask(work, timeout.saturating_sub(began.elapsed()), ReplySender::Session).await
     }
 
-    /// Ends a session in the background. The application sees it as ended immediately.
+    /// Ends a session in the background, and keeps trying until the cluster responds or the client stops. The
+    /// application sees the session as ended immediately.
     pub fn end(&self, session: SessionId) {
         self.mailbox.send(Message::End(session));
     }
@@ -209,7 +211,7 @@ struct ClientActor {
     calls: Arc<Calls>,
 }
 
-/// The sessions that the client keeps alive.
+/// The sessions that the client keeps alive, and the lost ones that the cluster may still have.
 #[derive(Default)]
 struct KeptSessions {
     validity: HashMap<SessionId, watch::Sender<Validity>>,
@@ -252,6 +254,10 @@ impl ClientActor {
                 _ => drop(self.waiting.remove(&call)),
             }
         }
+        if matches!(input, Input::ClusterReplaced) {
+            // The new cluster gives the ids of the lost sessions to other clients, so their owners must not end them.
+            self.sessions.validity.retain(|_, validity| matches!(*validity.borrow(), Validity::Until(_)));
+        }
         let Self { waiting, sessions, .. } = self;
         let clock = self.driver.outbound.clock().clone();
         self.driver.step(input, |event| match event {
@@ -274,17 +280,16 @@ impl ClientActor {
     }
 
     fn end(&mut self, session: SessionId) {
-        // No caller waits for the response. If the request is lost, the session expires, because it is not renewed any
-        // more.
         let work = CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
         self.step(Input::Call { call: self.calls.next_number(), work, timeout: END_TIMEOUT });
+        self.sessions.validity.remove(&session);
     }
 }
 
 impl KeptSessions {
     fn set(&mut self, session: SessionId, validity: Validity) {
         self.validity.entry(session).or_insert_with(|| watch::Sender::new(validity)).send_replace(validity);
-        if matches!(validity, Validity::Ended(_)) {
+        if matches!(validity, Validity::Ended(why) if why != SessionLoss::Silence) {
             self.validity.remove(&session);
         }
     }
@@ -317,5 +322,6 @@ impl KeptSessions {
     }
 }
 
-/// Time for which the client tries to end a session.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which the client tries to end a session: longer than any process lives. The session does not expire during
+/// an outage, and the next master gives it a full TTL, for which its locks would stay blocked.
+const END_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);

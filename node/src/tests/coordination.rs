@@ -13,7 +13,7 @@ use tenure_protocol::{ClaimId, Fence, SessionId};
 use tenure_sdk::client::Backend;
 use tenure_sdk::coordination::OnceError;
 use tenure_sdk::coordination::claim::{ClaimHandle, ClaimRequest, WaitLimit, release};
-use tenure_sdk::keys::kv::{held, put};
+use tenure_sdk::keys::kv::{held, is_live, put};
 use tenure_state::{
     Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSession, Operation, Query, RightId, RightKind, RightOperation,
 };
@@ -281,6 +281,18 @@ async fn claims_go_on_under_another_session_when_somebody_has_ended_the_shared_o
     assert!(guard.fence() > lost.fence() && guard.valid_for().is_some());
     let refused = client.lock("b").session(&own).await;
     assert!(matches!(refused, Err(Error::NoSession(session)) if session == own.id()), "who names a session means it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_can_depend_on_the_session_of_another_client() {
+    let node = node().await;
+    let (client, own) = (node.client(), node.client().session(LONG).await.unwrap());
+    let other = node.client().session(LONG).await.unwrap();
+    let id = other.id();
+    let assign = || client.kv().txn().when(is_live(&own)).when(is_live(id)).then(put("assign/1", "a"));
+    assert!(assign().await.unwrap().held);
+    other.close().await.unwrap();
+    assert!(!assign().await.unwrap().held);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -226,6 +226,17 @@ impl HeldSession {
         let _ = end_session(&self.cluster.clone().timeout(CLOSE_TIMEOUT), &self.id).await;
     }
 
+    /// Ends a session that another one has replaced. Keeps trying in the background until a node responds, because a new
+    /// master would give the session a full TTL.
+    pub(super) fn close_in_background(self) {
+        let (cluster, id) = (self.cluster.clone(), self.id.clone());
+        tokio::spawn(async move {
+            while end_session(&cluster, &id).await.is_err_and(|error| error.code.is_retryable()) {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        });
+    }
+
     /// Ends the session after work with this result, as [`release_session`] does. An error that reports an outage or a
     /// loss is not delayed by more than a brief try.
     pub(crate) async fn release(self, result: &Result<Exit, Diagnostic>, output: &Output) {

@@ -56,7 +56,7 @@ use crate::effects::{Effects, Event};
 use crate::mutants::{Bug, is_on};
 use crate::types::{Nanos, NodeId, SessionId};
 use tenure_state::bounds::{WINDOW, check_operation, check_query};
-use tenure_state::{Answer, Operation, Query, Refused};
+use tenure_state::{Answer, ClientEnd, Operation, Query, Refused};
 
 /// The client of one process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -562,6 +562,10 @@ impl Client {
         for number in self.calls_in_phase(|_| true) {
             let call = &self.calls[&number];
             match call.purpose {
+                // The session has ended with its cluster.
+                CallPurpose::Write { operation: Operation::EndSession { cause: ClientEnd::Closed, .. }, .. } => {
+                    self.end_write(number, Ok(Answer::Ok), effects);
+                }
                 CallPurpose::Write { place: Some(_), .. } if call.may_be_applied() => {
                     self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
                 }

@@ -817,3 +817,17 @@ fn q5_no_session_is_used_in_another_cluster() {
     bench.write(4);
     assert_eq!(bench.only().body, RequestBody::Register { ttl: TTL });
 }
+
+#[test]
+fn q5_no_session_is_closed_in_another_cluster() {
+    let mut bench = Bench::new(false);
+    let work = CallWork::Write(Operation::EndSession { session: SessionId(8), cause: ClientEnd::Closed });
+    bench.step(Input::Call { call: 1, work, timeout: 100 * TTL });
+    assert_eq!(bench.after(10 * TTL).completed(), []);
+    bench.step(Input::ClusterReplaced);
+    assert_eq!(bench.completed(), [(1, Ok(Answer::Ok))]);
+    bench.step(Input::LinkUp { node: NodeId(2) });
+    let register = bench.only();
+    bench.answer(register.number, Ok(Answer::Registered(SessionId(7))));
+    assert_eq!(bench.sent(), []);
+}

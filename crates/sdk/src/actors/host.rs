@@ -683,7 +683,7 @@ impl HostSession {
 /// this node has lost during an outage would otherwise keep its shards for that long after the quorum has returned.
 async fn end_when_unused(session: Session, users: watch::Sender<()>) {
     users.closed().await;
-    while session.clone().close().await.is_err_and(|why| why.is_retryable()) {
+    while session.clone().close_and_confirm().await.is_err_and(|why| why.is_retryable()) {
         tokio::time::sleep(END_PAUSE).await;
     }
 }

@@ -158,7 +158,7 @@ impl RegistrationTask {
 
     async fn leave(&mut self) -> Result<(), Error> {
         if let Some(session) = &self.session {
-            session.clone().close().await?;
+            session.clone().close_and_confirm().await?;
         }
         self.session = None;
         Ok(())

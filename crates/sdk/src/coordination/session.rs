@@ -10,6 +10,7 @@
 //!   clocks keep their error bound. The owner counts the time from the moment at which it sent the last successful
 //!   renewal, with a clock that also runs while the machine sleeps.
 //! * A session that is not renewed in time is lost. An ended session never becomes valid again.
+//! * A lost session may still exist in the cluster. It is ended there in the background, once its owner has given it up.
 
 use std::future::IntoFuture;
 use std::pin::pin;
@@ -119,8 +120,12 @@ impl Client {
         let began = Instant::now();
         // Other callers may hold the lock, one after the other, while they wait for the same response.
         let mut shared = tokio::time::timeout(timeout, self.shared().lock()).await.map_err(no_response)?;
-        if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
-            return Ok(session.clone());
+        if let Some(session) = shared.as_ref() {
+            if !session.is_lost() {
+                return Ok(session.clone());
+            }
+            // A guard may keep the lost session from being dropped, and the next claim must not wait behind its claims.
+            session.inner.end_in_background();
         }
         // The client inside the session has no shared session. Otherwise the session would own itself and would never
         // be dropped.
@@ -280,12 +285,22 @@ impl Session {
 
     /// Ends the session, which releases its locks and other primitives and deletes its ephemeral keys.
     ///
-    /// If the future is dropped, the session still ends.
+    /// If the session is lost, this returns immediately. In that case, after an error, and if the future is dropped,
+    /// the client keeps trying to end the session in the background.
     ///
     /// # Errors
     ///
     /// See [`Error`]. In any case, the session has ended for this process and is not renewed any more.
     pub async fn close(self) -> Result<(), Error> {
+        if self.is_lost() {
+            self.inner.end_in_background();
+            return Ok(());
+        }
+        self.close_and_confirm().await
+    }
+
+    /// Ends the session, and waits for the cluster's response even if the session is lost.
+    pub(crate) async fn close_and_confirm(self) -> Result<(), Error> {
         let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
         let mut closing = PendingClose { session: &self, is_done: false };
         let closed = self.inner.client.write(operation).await;
@@ -334,11 +349,26 @@ impl Drop for PendingClose<'_> {
     }
 }
 
-impl Drop for SessionInner {
-    fn drop(&mut self) {
-        if matches!(*self.validity.borrow(), Validity::Until(_)) {
+impl SessionInner {
+    /// Ends the session, unless it is already known to have ended or to be ending.
+    fn end_in_background(&self) {
+        let may_exist = matches!(*self.validity.borrow(), Validity::Until(_) | Validity::Ended(SessionLoss::Silence));
+        // The client closes the channel when it begins to end the session, or when the cluster was replaced.
+        if may_exist && self.validity.has_changed().is_ok() {
             self.client.backend().end(self.id);
         }
+    }
+}
+
+impl Drop for SessionInner {
+    fn drop(&mut self) {
+        self.end_in_background();
+    }
+}
+
+impl From<&Session> for SessionId {
+    fn from(session: &Session) -> Self {
+        session.id()
     }
 }
 
@@ -404,6 +434,26 @@ mod tests {
             let ended = deaf.ended.lock().clone();
             assert_eq!(ended, [SessionId(7)]);
             drop(clone);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lost_session_is_ended_in_the_background_unless_the_cluster_has_ended_it() {
+        for (why, ends) in [(SessionLoss::Silence, 1), (SessionLoss::Gone, 0)] {
+            let validity = watch::Sender::new(Validity::Until(Nanos::NEVER));
+            let deaf = Arc::new(Deaf { validity, is_busy: false, ended: Mutex::default() });
+            let client = Client::new(deaf.clone(), Profile::DEV);
+            let span = Duration::from_secs(600);
+            let (closed, dropped) = (client.session(span).await.unwrap(), client.session(span).await.unwrap());
+            let _shared = client.shared_session(span).await.unwrap();
+            deaf.validity.send_replace(Validity::Ended(why));
+            let count = || deaf.ended.lock().len();
+
+            assert_eq!((closed.clone().close().now_or_never(), count()), (Some(Ok(())), ends));
+            drop(dropped);
+            assert_eq!(count(), 2 * ends);
+            let _successor = client.shared_session(span).await.unwrap();
+            assert_eq!(count(), 3 * ends);
         }
     }
 }

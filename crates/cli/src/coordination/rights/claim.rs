@@ -58,7 +58,7 @@ pub(super) async fn claim_with_retries(
         };
         let next = next?;
         // The old claim may still be in the line. Closing its session, which holds nothing else, removes it.
-        std::mem::replace(session, next).close().await;
+        std::mem::replace(session, next).close_in_background();
     }
 }
 

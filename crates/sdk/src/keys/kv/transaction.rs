@@ -5,13 +5,12 @@ use std::future::IntoFuture;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use tenure_protocol::Revision;
+use tenure_protocol::{Revision, SessionId};
 use tenure_state::{Condition, Delete, Expect, KeyOperation, Operation, Put, Transacted, Transaction};
 
 use super::at;
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::Guard;
-use crate::coordination::session::Session;
 use crate::error::Error;
 
 /// A transaction, which is executed when it is awaited. Dropping the future stops waiting for the response, but does
@@ -55,10 +54,11 @@ pub fn rev_of(key: impl Into<String>) -> KeyIs {
     KeyIs(key.into())
 }
 
-/// Creates a condition that holds while a session exists.
+/// Creates a condition that holds while a session exists. Pass a reference to a session of this process, or the id of any
+/// session, such as the `session` of a group's member.
 #[must_use]
-pub fn is_live(session: &Session) -> Condition {
-    Condition::Lives(session.id())
+pub fn is_live(session: impl Into<SessionId>) -> Condition {
+    Condition::Lives(session.into())
 }
 
 /// Creates a condition that is true while this process holds the lock or other primitive of `guard`. The condition is
