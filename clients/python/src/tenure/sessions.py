@@ -8,9 +8,11 @@ The *lease* is the time for which the session is certain to last. This process c
 moment at which it sent the last successful renewal. A guard either *owns* its session and closes it at the release, or
 shares a session with other guards. A *block* is the ``with`` block of a guard.
 
-Each ``Session`` has a thread that runs ``_renew``. A claim that cannot be released immediately would keep its lock for
-as long as the session lives, so ``_withdraw_later`` retries the release in the background. Background work passes
-through a queue (``_later``), because a finalizer cannot safely start a thread. The renewing thread empties that queue.
+Each ``Session`` has a thread that runs ``_renew``. A session whose lease has run out is *lost*. The cluster may still
+have it, and gives it a full TTL after an outage, so a background thread ends it there. A claim that cannot be released
+immediately would keep its lock for as long as the session lives, so ``_withdraw_later`` retries the release in the
+background. Background work passes through a queue (``_later``), because a finalizer cannot safely start a thread. The
+renewing thread empties that queue.
 
 The package ``coordination`` makes the claims and creates the guards. It calls several methods with a leading underscore
 that this file does not use itself. To read ``Guard``, begin with ``__enter__`` and ``__exit__``.
@@ -18,7 +20,6 @@ that this file does not use itself. To read ``Guard``, begin with ``__enter__`` 
 
 from __future__ import annotations
 
-import logging
 import os
 import socket
 import threading
@@ -88,6 +89,8 @@ class Session:
         self._closed = threading.Event()
         #: Set when the renewals have stopped for any reason, including a loss.
         self._ended = Flag()
+        #: Acquired, and never released, by the thread that ends the session in the background.
+        self._ending = threading.Lock()
         #: The work that the renewing thread starts in other threads. ``None`` only wakes it.
         self._background_calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         #: The message with which the cluster has refused a renewal because of the token.
@@ -129,17 +132,18 @@ class Session:
     def close(self) -> None:
         """End the session.
 
-        If no node responds, this logs a warning, and is retried in the background until the session would expire.
+        This waits for the cluster at most until the session would be lost. If no node has responded, the client keeps
+        trying in the background until it is closed.
         """
         if self._is_open():
+            timeout = self._call_timeout()
             self._abandon()
-            if not self._try_to_end():
-                logging.getLogger("tenure").warning(
-                    "cannot end the session %s; if this process exits before a retry succeeds, the session keeps "
-                    "what it holds until it expires",
-                    self.id,
-                )
+            if not (timeout and self._try_to_end(timeout)):
                 self._end_in_background()
+
+    def _call_timeout(self) -> float:
+        """Return the timeout of a request that gives something up. It must not delay the news of a loss."""
+        return min(self.valid_for, self._http.timeout)
 
     def _close_later(self) -> None:
         """End the session without waiting for the cluster."""
@@ -149,31 +153,31 @@ class Session:
 
     def _end_in_background(self) -> None:
         with suppress(RuntimeError):  # The interpreter is shutting down.
-            threading.Thread(target=self._retry_ending, name=f"tenure-{self.id}-end", daemon=True).start()
+            threading.Thread(target=self._end_until_answered, name=f"tenure-{self.id}-end", daemon=True).start()
 
-    def _try_to_end(self) -> bool:
+    def _try_to_end(self, timeout: float | None = None) -> bool:
         """Ask the cluster to end the session. Returns false if another try may succeed."""
         try:
             # With `brief`, the request fails after about a second if no node can be reached.
-            self._http.send("DELETE", f"/v1/sessions/{self.id}?own=true", repeatable=True, brief=True)
+            self._http.send("DELETE", f"/v1/sessions/{self.id}?own=true", repeatable=True, brief=True, timeout=timeout)
         except TenureError as error:
             return not is_transient(error)
         return True
 
-    def _retry_ending(self) -> None:
-        """Repeat the request to end the session, until the session would have expired."""
-        while not self._try_to_end() and now() < self._until:
-            time.sleep(RETRY_PAUSE)
+    def _end_until_answered(self) -> None:
+        """Repeat the request to end the session, until a node responds or the client is closed."""
+        if self._ending.acquire(blocking=False):
+            while not self._try_to_end() and not self._http.is_closed:
+                time.sleep(RETRY_PAUSE)
 
     def _release(self, claim_path: str, *, may_block: bool = True) -> None:
         """Release the claim at this path. If no node responds, this is retried in the background."""
         request = partial(self._http.send, "DELETE", f"{claim_path}?session={self.id}", repeatable=True)
-        if not may_block:
+        if not may_block or not self.valid_for:
             self._withdraw_later(request)
             return
         try:
-            if self._is_open():
-                request()
+            request(timeout=self._call_timeout())
         except (Lost, NotFound):
             pass
         except BaseException as error:
@@ -239,6 +243,8 @@ class Session:
             self._sleep_and_start_calls(pause)
         self._ended.set()
         self._on_end(self)
+        if not self._closed.is_set():
+            self._end_until_answered()
 
 
 class Guard:
@@ -370,7 +376,7 @@ class Guard:
             # The caller may already have relied on this grant, so it must learn of the loss.
             self._is_released = True
             if self._owns_session:
-                self.session._abandon()
+                self.session._close_later()
             raise Lost(f"{self._title} may have been lost before its block", code="lost", hint=self._loss_hint())
         return None
 
@@ -402,15 +408,15 @@ class Guard:
 
     def _was_held(self) -> bool:
         """Return true if the primitive has been held until now."""
-        is_valid = self._lease() > 0.0
-        # The local lease can be wrong in both directions, so ask the cluster: an operator may have ended the session
-        # early, and a session may outlast its local lease.
+        if not self._lease():
+            return False
+        # An operator may have ended the session early, so ask the cluster.
         try:
             claim = self._http.send("GET", self._path, timeout=CHECK_TIMEOUT).json()
         except (Lost, NotFound):
             return False
         except TenureError:
-            return is_valid
+            return True
         return bool(claim.get("fence") == self.fence)
 
     @property

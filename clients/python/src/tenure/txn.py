@@ -49,9 +49,9 @@ def held(guard: Guard | AsyncGuard | Shard | AsyncShard) -> Condition:
     return Condition({"held": guard._right, "fence": guard.fence}, cluster_of(session))
 
 
-def alive(session: Session | AsyncSession) -> Condition:
-    """Require that a session has not ended."""
-    return Condition({"session": session.id}, cluster_of(session))
+def alive(session: Session | AsyncSession | str) -> Condition:
+    """Require that a session has not ended. For another process, pass its id, such as :attr:`tenure.Holder.session`."""
+    return Condition({"session": session if isinstance(session, str) else session.id}, cluster_of(session))
 
 
 def at_revision(key: str, revision: int) -> Condition:

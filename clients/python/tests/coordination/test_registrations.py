@@ -54,15 +54,13 @@ class Registrations(SharedCluster):
             registration.leave()
         assert frozen and not self.values()
 
-    def test_a_session_that_cannot_be_ended_is_logged(self):
-        registration, session = self.client.group(self.name).register("a", ttl=LONG), self.client.session(ttl=LONG)
+    def test_a_group_that_cannot_be_left_is_logged(self):
+        registration = self.client.group(self.name).register("a", ttl=LONG)
         assert registration.wait_listed(LONG)
         outage = tenure.Unavailable("no quorum", code="no-quorum")
         with self.assertLogs("tenure") as logs, mock.patch.object(Transport, "send", side_effect=outage):
             registration.leave()
-            session.close()
-        for text in (f"cannot leave the group `{self.name}`", f"cannot end the session {session.id}"):
-            assert any(text in line for line in logs.output), logs.output
+        assert any(f"cannot leave the group `{self.name}`" in line for line in logs.output), logs.output
 
     def test_a_refusal_is_logged(self):
         with self.assertLogs("tenure") as logs, self.client.group(self.name).register("a", ttl=10**9) as registration:

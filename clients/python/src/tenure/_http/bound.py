@@ -21,6 +21,16 @@ class SessionTransport:
         self._http.prepare_failover()
         self._cluster = cluster_header(opened.headers.get(CLUSTER_ID))
 
+    @property
+    def timeout(self) -> float:
+        """The default timeout of a request, in seconds."""
+        return self._http.timeout
+
+    @property
+    def is_closed(self) -> bool:
+        """True if the client was closed."""
+        return self._http._is_closed
+
     def send(
         self,
         method: str,

@@ -10,7 +10,7 @@ the first stage. ``session._is_own()`` is false in a forked child, which must no
 
 Invariants:
 
-* A shard that the application has taken is released only by the application. Until then the session is not closed,
+* A shard that the application has taken is released only by the application. Until then no valid session is closed,
   but after an exception it may be left to expire.
 * A shard that is revoked before the application has taken it is released immediately.
 * A loss is final, even if a late renewal has kept the session.
@@ -279,14 +279,14 @@ class ShardMembership:
     def _close(self) -> None:
         """End the membership, and give up its session.
 
-        If the application still has a shard, the session is left to expire. Closing it would hand the shard to another
-        member before the time that ``valid_for`` has promised.
+        If the application still has a shard, a valid session is left to expire. Closing it would hand the shard to
+        another member before the time that ``valid_for`` has promised.
         """
         if not self.session._is_own():
             return
         self._end()
         with self._closing:
-            if self._taken:
+            if self._taken and self.session.valid_for:
                 self.session._abandon()
             else:
                 self.session.close()
