@@ -132,7 +132,7 @@ class MockCluster:
 
     def of_schedule(self, method: str, words: list[str], query: dict[str, str], body: dict[str, Any]) -> Answer:
         if not words:
-            name = min((name for name in self.schedules if name > query["after"]), default=None)
+            name = min((name for name in self.schedules if name > query.get("after", "")), default=None)
             return 200, {"schedules": [self.schedules[name]] if name else [], "next": name}
         if method == "PUT":
             dates = [f"2026-12-{day}T02:00:00+01:00" for day in range(24, 29)]

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from ._attempt.context import refuse_outside_step
 from ._base.tokens import Hidden
@@ -314,12 +314,7 @@ class Client:
         """
         # The HTTP API has other names for two states.
         state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
-        # `after` is the cursor. All ids are above `t0`, and the last page has no `next`.
-        query = {"state": state or "", "kind": kind or "", "after": "t0"}
-        while query["after"]:
-            page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()
-            yield from map(TaskStatus, page["tasks"])
-            query["after"] = page.get("next")
+        yield from map(TaskStatus, self._http.rows("/v1/tasks", "tasks", {"state": state, "kind": kind}))
 
     def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
         """Return the most recently finished tasks, even if their records have expired, and any gaps in the history.

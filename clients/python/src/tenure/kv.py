@@ -113,13 +113,7 @@ class Kv:
 
     def list(self, prefix: str = "") -> Iterator[Value]:
         """Yield the keys that have this prefix, in sorted order."""
-        after = ""
-        while True:
-            page = self._http.send("GET", f"/v1/kv?prefix={escape(prefix)}&after={escape(after)}").json()
-            yield from (_value(entry["key"], entry) for entry in page["keys"])
-            if not page["more"]:
-                return
-            after = page["keys"][-1]["key"] if page["keys"] else after
+        return (_value(entry["key"], entry) for entry in self._http.rows("/v1/kv", "keys", {"prefix": prefix}))
 
     @overload
     def watch(

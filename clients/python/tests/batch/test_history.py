@@ -41,14 +41,14 @@ class Pages(Cluster):
     def test_the_search_for_a_key_goes_on_until_the_node_has_finished(self) -> None:
         cluster, client = self.start()
         answers = [{"id": None, "next": 7}, {"id": "t1", "next": None}]
-        cluster.fault = lambda method, path: (200, answers["before=7" in path])
+        cluster.fault = lambda method, path: (200, answers["after=7" in path])
         assert client.find_work("order").id == "t1"
 
     def test_a_search_goes_on_after_an_empty_page_and_names_each_gap_once(self) -> None:
         cluster, client = self.start()
         gap = {"cause": "removed", "text": "removed", "until": "2026-01-02T03:04:05.6Z"}
         pages = [{"tasks": [], "gaps": [gap], "next": "7"}, {"tasks": [{"id": "t1"}], "gaps": [gap]}]
-        cluster.fault = lambda method, path: (200, pages["before=7" in path])
+        cluster.fault = lambda method, path: (200, pages["after=7" in path])
         found = client.history(job="a b")
         until = datetime(2026, 1, 2, 3, 4, 5, 600_000, timezone.utc)
         assert found.gaps == (tenure.HistoryGap("removed", "removed", None, until),)

@@ -46,7 +46,7 @@ class Primitives(SharedCluster):
     def test_a_group_is_read_in_pages(self):
         group, session = self.client.group(self.name), self.client.session(LONG)
         fences = [group.join("x" * 4096, session=session).fence for _ in range(270)]
-        assert self.send("GET", f"/v1/groups/{self.name}")["more"]
+        assert self.send("GET", f"/v1/groups/{self.name}")["next"]
         assert [member.fence for member in group.members()] == fences
 
     def test_candidates_lead_in_turn(self):

@@ -105,7 +105,7 @@ class Rebuilt(SharedCluster):
             reply = send(method, path, *args, **options)
             if not path.endswith("&after="):
                 return reply
-            body = json.dumps({**reply.json(), "more": True, "revision": 10**9}).encode()
+            body = json.dumps({**reply.json(), "next": f"{self.name}/a", "revision": 10**9}).encode()
             return reply._replace(headers=EARLIER, body=body)
 
         with mock.patch.object(self.client._http, "send", paged):

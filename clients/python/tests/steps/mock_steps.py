@@ -42,7 +42,7 @@ class MockSteps(MockCluster):
         if parts[:1] == ["counters"]:
             return {"value": self.counters.get(parts[1], 0)}
         if parts[:1] == ["jobs"]:
-            return self.page_of_children(parts[1], int(query["from"]))
+            return self.page_of_children(parts[1], int(query.get("after", 1)))
         if "once_key" in query:
             return {"tasks": [self.view(id) for id, it in self.tasks.items() if it["once_key"] == query["once_key"]]}
         if parts[2:3] == ["explain"]:

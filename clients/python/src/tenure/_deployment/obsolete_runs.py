@@ -24,7 +24,6 @@ import logging
 import time
 from collections.abc import Iterator, Mapping
 from typing import Any
-from urllib.parse import quote, urlencode
 
 from .._base.text import printable
 from .._calls.project import Project
@@ -69,11 +68,8 @@ class ObsoleteRuns:
                     raise
 
     def _unfinished(self) -> Iterator[str]:
-        query = {"schedule": self._schedule, "state": "pending,assigned", "after": "t0"}
-        while query["after"]:
-            page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()
-            yield from (run["id"] for run in page["tasks"])
-            query["after"] = page.get("next")
+        query = {"schedule": self._schedule, "state": "pending,assigned"}
+        return (run["id"] for run in self._http.rows("/v1/tasks", "tasks", query))
 
     def _is_obsolete(self, run: View) -> bool:
         # `no-label` is the cluster's reason for a task whose labels or resources no worker has.

@@ -63,6 +63,7 @@ from .hedging import hedged
 from .idempotency import CHECK_HINT, KEY_PATHS, RECENT, WriteIdentity
 from .line import Line
 from .names import HostNames
+from .pages import pages
 from .parent import parent_header
 from .proxies import Unreached
 
@@ -454,13 +455,10 @@ class Transport:
             return False
         return True
 
-    def rows(self, path: str, field: str) -> Iterator[Any]:
+    def rows(self, path: str, field: str, query: Mapping[str, object] | None = None) -> Iterator[Any]:
         """Yield the rows of all pages of a list."""
-        after: str | None = ""
-        while after is not None:
-            page = self.send("GET", f"{path}?after={escape(after)}").json()
+        for page in pages(lambda after: self.send("GET", with_query(path, {**(query or {}), "after": after})).json()):
             yield from page[field]
-            after = page.get("next")
 
     def _follow_dev(self, end: float) -> bool:
         """Find ``tenure dev`` again if it has restarted. Returns false if a pinned request must wait for that."""

@@ -25,6 +25,7 @@ from typing import Any, Generic, TypeVar, Union
 from .._fork import OwnFuture, PerProcess
 from .._forms.fields import millis
 from ..errors import TenureError
+from .pages import next_of
 from .polling import PENDING, Pending, Steps, end_of
 from .transport import LONG_POLL, Hangup, HungUp, Reply, Transport, is_transient
 
@@ -77,8 +78,7 @@ class Poller:
         """
         while True:
             view = (yield from self.poll(f"{path}?after={known['revision']}")).json()
-            # `more` is true if the list has further pages.
-            expected = known[field][: len(view[field])] if view.get("more") else known[field]
+            expected = known[field][: len(view[field])] if next_of(view) else known[field]
             if view["revision"] != known["revision"] or view[field] != expected:
                 return view
             if self.is_expired():

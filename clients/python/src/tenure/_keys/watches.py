@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Union
 from .._forms.fields import decoded
 from .._http import Transport, escape
 from .._http.bound import CLUSTER_ID, cluster_header
+from .._http.pages import next_of
 from .._http.polling import PENDING, Pending
 from .._http.threads import in_own_thread
 from .._http.watching import AsyncWatch, Batch, Batches, Poller
@@ -111,7 +112,7 @@ class KeyWatcher:
         return self._page("") if self._has_snapshot else None
 
     def _page(self, after: str) -> Any:
-        """Return the page after this key. Raises ``compacted`` if it is from another cluster than the first page."""
+        """Return the page at this position. Raises ``compacted`` if it is from another cluster than the first page."""
         reply = self._poller.http.send("GET", f"{self._path}&after={escape(after)}")
         cluster = cluster_header(reply.headers.get(CLUSTER_ID))
         if after and cluster != self._cluster:
@@ -142,10 +143,10 @@ class KeyWatcher:
         while True:
             self._page_revisions.append(page["revision"])
             yield from _batch([_change(entry, more=True) for entry in page["keys"]])
-            if not page["more"]:
+            if (after := next_of(page)) is None:
                 break
             self._last_keys.append(page["keys"][-1]["key"])
-            page = yield from self._poller.retry(partial(self._page, self._last_keys[-1]))
+            page = yield from self._poller.retry(partial(self._page, after))
 
     def _catch_up(self) -> Batches[WatchEvent]:
         """Yield the changes that the pages lack, the marker, and any later changes from the same response."""

@@ -28,6 +28,7 @@ from .._base.backoff import next_pause
 from .._forms.fields import decoded
 from .._forms.released.inputs import HEADER, own_headers
 from .._http import Transport, escape, is_transient, with_query
+from .._http.pages import pages
 from .._submission.undo import describe_undo
 from ..attempts import Attempt
 from ..batch._uploads import describe_member, parts_of
@@ -69,12 +70,10 @@ class ClusterStore(TaskRequests):
 
     def _step_pages(self, since: str) -> list[Any]:
         """Read all pages of the steps. ``since`` is the cursor of the cache."""
-        pages, after = [], ""
-        while after is not None:
-            path = with_query(self._path, {"after": after or None, "since": since})
-            pages.append(self._send_until_answered("GET", path, None))
-            after = pages[-1].get("next")
-        return pages
+        return list(self._pages(self._path, {"since": since}))
+
+    def _pages(self, path: str, query: Mapping[str, object]) -> Iterator[Any]:
+        return pages(lambda after: self._send_until_answered("GET", with_query(path, {"after": after, **query}), None))
 
     def announce(self, name: str) -> None:
         # This records that the code of a step without an undo task is about to run. It has no request of its own, and
@@ -160,14 +159,11 @@ class ClusterStore(TaskRequests):
         return children
 
     def _read_job_members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        # The children form a job, whose members are numbered from 1. Without children, there is no page to read.
-        path = f"/v1/jobs/{escape(children['job'])}/tasks"
-        first = 1 if children["total"] else 0
-        while first:
-            query = {"id": children["job_id"], "from": first, "limit": PAGE, "inputs": True}
-            page = self._send_until_answered("GET", with_query(path, query), None)
-            yield from page["tasks"]
-            first = page.get("next")
+        # The children form a job. Without children, there is no page to read.
+        if children["total"]:
+            query = {"id": children["job_id"], "limit": PAGE, "inputs": True}
+            for page in self._pages(f"/v1/jobs/{escape(children['job'])}/tasks", query):
+                yield from page["tasks"]
 
     def _get(self, path: str) -> Any:
         try:

@@ -106,10 +106,10 @@ def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
         page = http.send("GET", with_query("/v1/tasks:history", query)).json()
         tasks += map(_task, page["tasks"])
         gaps += map(_gap, page["gaps"])
-        query["before"] = page.get("next")
-        if not query["before"] or len(tasks) >= limit:
+        query["after"] = page.get("next")
+        if not query["after"] or len(tasks) >= limit:
             # Two pages may report the same gap.
-            return History(tuple(tasks), tuple(dict.fromkeys(gaps)), has_more=bool(query["before"]))
+            return History(tuple(tasks), tuple(dict.fromkeys(gaps)), has_more=bool(query["after"]))
 
 
 def newest_with_key(http: Transport, key: str) -> str | None:
@@ -117,7 +117,7 @@ def newest_with_key(http: Transport, key: str) -> str | None:
     query = {"key": key}
     # `next` is the position at which the search continues. It is empty in the response that ends the search.
     while (found := http.send("GET", with_query("/v1/tasks:find", query)).json())["next"]:
-        query["before"] = found["next"]
+        query["after"] = found["next"]
     id: str | None = found["id"]
     return id
 

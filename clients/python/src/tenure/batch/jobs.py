@@ -31,6 +31,7 @@ from .._calls.options import given
 from .._forms.fields import check_options, record, state_of
 from .._forms.resources import Resources
 from .._http import Transport, escape, with_query
+from .._http.pages import pages
 from .._http.polling import OUTAGE_TIMEOUT, Steps, end_of, poll, ready
 from .._submission.foreign import ForeignTask
 from .._submission.functions import function_of
@@ -307,11 +308,9 @@ class Job:
 
     def _members(self, first: int, **flags: bool) -> Iterator[Any]:
         """Yield the JSON of the job's tasks from the number ``first`` on."""
-        while first:  # The last page has no `next`.
-            page = self._http.send("GET", self._page_url(first, **flags)).json()
+        for page in pages(lambda after: self._http.send("GET", self._page_url(first, after=after, **flags)).json()):
             self._note_status(page["job"])
             yield from page["tasks"]
-            first = page.get("next")
 
     def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
         """Poll until the job has ended, and yield its status. ``wait`` is told which task the caller is waiting for."""
@@ -371,7 +370,7 @@ class Job:
     def _job_url(self) -> str:
         return with_query(self._path, {"id": self._id})
 
-    def _page_url(self, first: int, **flags: bool) -> str:
+    def _page_url(self, first: int, **flags: object) -> str:
         return with_query(f"{self._path}/tasks", {"id": self._id, "from": first, "limit": PAGE, **flags})
 
     def _post(self, verb: str, body: Mapping[str, Any]) -> JobStatus:

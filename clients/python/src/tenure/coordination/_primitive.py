@@ -17,7 +17,8 @@ from functools import partial
 from typing import Any
 
 from .._forms.fields import decoded
-from .._http import Transport, escape
+from .._http import Transport, escape, with_query
+from .._http.pages import next_of
 from .._http.polling import OUTAGE_TIMEOUT, PENDING, Pending, Steps, ready
 from .._http.watching import Poller
 from ..errors import Unavailable
@@ -103,8 +104,8 @@ class Primitive:
     def _with_all_holders(self, view: Any) -> Any:
         """Add the holders of the remaining pages. Starts again if the primitive has changed in the meantime."""
         end = time.monotonic() + OUTAGE_TIMEOUT
-        while view["more"]:
-            page = self.http.send("GET", f"{self.path}?after_fence={view['holders'][-1]['fence']}").json()
+        while after := next_of(view):
+            page = self.http.send("GET", with_query(self.path, {"after": after})).json()
             if page["revision"] == view["revision"]:
                 view = {**page, "holders": view["holders"] + page["holders"]}
             elif time.monotonic() < end:
