@@ -2,10 +2,11 @@
 //!
 //! A new verb also needs a place in `help/overview.rs` and an entry in `help/examples.txt`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, Args as _, Command, CommandFactory as _, Parser, Subcommand};
 use tenure_api::parse;
 use tenure_cli::access::{context_verb, join_token, secret, token};
 use tenure_cli::actors::actor_verb;
@@ -14,6 +15,7 @@ use tenure_cli::coordination::{fence, guardian, rights, sentinel, session, shard
 use tenure_cli::keys::{kv, zookeeper};
 use tenure_cli::shell::credentials;
 use tenure_cli::shell::output::{self, Format};
+use tenure_cli::shell::words::forgiving;
 use tenure_cli::tasks::task_name::TaskName;
 use tenure_cli::tasks::{kind, limit, map, run, schedule, steps, submit, task_list, task_logs, task_verb, worker};
 use tenure_lab::{bench, demo, dev};
@@ -41,6 +43,14 @@ pub(crate) struct CommandLine<V: Subcommand> {
 
 /// The command line with all verbs.
 pub(crate) type Cli = CommandLine<Verb>;
+
+/// Returns the definition with which the arguments of this process are parsed. It has only the verb that they name,
+/// because building all verbs takes longer than most commands. If they name none, it has all verbs.
+pub(crate) fn definition(words: impl Iterator<Item = OsString>) -> Command {
+    let without_verbs = forgiving(Global::augment_args(Command::new("tenure"))).allow_external_subcommands(true);
+    let matches = without_verbs.try_get_matches_from(words).ok();
+    matches.as_ref().and_then(ArgMatches::subcommand_name).and_then(definition_with_only).unwrap_or_else(Cli::command)
+}
 
 /// Flags that every verb understands.
 #[derive(Debug, clap::Args)]
@@ -72,8 +82,35 @@ pub(crate) struct Global {
     pub(crate) credentials: credentials::CredentialArgs,
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+/// Declares the enum `Verb` with these variants, and `definition_with_only`.
+///
+/// clap's own `defer` does not help here: it skips verbs with subcommands, and hides the flags of the others from the
+/// functions that adapt the definition.
+macro_rules! verbs {
+    ($($(#[$($attribute:tt)*])* $variant:ident $(($($arguments:tt)*))? $({$($fields:tt)*})?,)*) => {
+        #[derive(Debug, Subcommand)]
+        pub(crate) enum Verb {
+            $($(#[$($attribute)*])* $variant $(($($arguments)*))? $({$($fields)*})?,)*
+        }
+
+        /// Returns the command line without any verb but this one, or `None` if no verb has this name.
+        fn definition_with_only(name: &str) -> Option<Command> {
+            $({
+                #[derive(Subcommand)]
+                #[allow(dead_code, reason = "the arguments are parsed into `Verb`")]
+                enum Only {
+                    $(#[$($attribute)*])* $variant $(($($arguments)*))? $({$($fields)*})?,
+                }
+                if Only::has_subcommand(name) {
+                    return Some(CommandLine::<Only>::command());
+                }
+            })*
+            None
+        }
+    };
+}
+
+verbs! {
     /// Watch a job on a local cluster survive while the master is deliberately killed and frozen
     Demo(demo::Args),
     /// Start a local development cluster that runs until Ctrl-C
@@ -101,8 +138,8 @@ pub(crate) enum Verb {
     /// `tenure map --job NAME` creates a job. The job keeps running after the program that started it exits.
     #[command(subcommand)]
     Job(map::job::Verb),
-    #[command(flatten)]
-    Node(NodeVerb),
+    /// Run a node, or manage the cluster's nodes: list, drain, promote, demote and remove them
+    Node(Box<crate::node::Args>),
     /// Show the settings of a node, or print an example configuration file
     #[command(subcommand)]
     Config(crate::config::Verb),
@@ -264,10 +301,39 @@ pub(crate) enum Verb {
     Sentinel,
 }
 
-// Building clap's definition of all verbs takes a tenth of a node's start-up time. So `node` has an enum of its own,
-// and `main` builds only this enum for `tenure node`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum NodeVerb {
-    /// Run a node, or manage the cluster's nodes: list, drain, promote, demote and remove them
-    Node(Box<crate::node::Args>),
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::help::HelpLength;
+
+    fn definition_for(line: &str) -> Command {
+        definition(line.split(' ').map(Into::into))
+    }
+
+    #[test]
+    fn only_a_verb_that_follows_valid_global_flags_is_built_alone() {
+        for line in ["tenure kv get a", "tenure --node run -qo json kv get a", "tenure kv --wrong"] {
+            assert_eq!(Vec::from_iter(definition_for(line).get_subcommands().map(Command::get_name)), ["kv"], "{line}");
+        }
+        let all = Cli::command().get_subcommands().count();
+        for line in ["tenure", "tenure vk get a", "tenure --help kv", "tenure --job run map", "tenure log t1"] {
+            assert_eq!(definition_for(line).get_subcommands().count(), all, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_verb_has_the_same_help_and_errors_when_it_is_built_alone() {
+        let adapt = |command| HelpLength::WithOptions.apply(forgiving(command));
+        let mut whole = adapt(Cli::command());
+        for verb in Cli::command().get_subcommands().map(Command::get_name) {
+            let mut alone = adapt(definition_for(&format!("tenure {verb}")));
+            assert_eq!(alone.get_subcommands().count(), 1, "{verb}");
+            for flag in ["--help", "-h", "--version", "--output=wrong", "--stael"] {
+                let [found, expected] = [&mut alone, &mut whole].map(|command| {
+                    command.try_get_matches_from_mut(["tenure", verb, flag]).err().map(|error| error.to_string())
+                });
+                assert_eq!(found, expected, "{verb} {flag}");
+            }
+        }
+    }
 }

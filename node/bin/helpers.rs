@@ -1,7 +1,7 @@
 //! The hidden verbs with which this binary serves another of its processes.
 //!
-//! They start beside a node or its first command, and must not delay it. So they do not build the whole command line,
-//! which takes milliseconds.
+//! They start beside a node or its first command, and must not delay it. So they have a command line of their own,
+//! without the global flags.
 
 use std::process::ExitCode;
 

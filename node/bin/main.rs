@@ -26,7 +26,7 @@ use tenure_cli::shell::words;
 use tenure_cli::tasks::{steps, task_verb};
 use tenure_sdk::os::{child_signal, open_files};
 
-use self::command_line::{Cli, CommandLine, Global, NodeVerb, Verb};
+use self::command_line::{Cli, Global, Verb};
 use self::data::backup;
 use self::help::{timeouts, usage};
 use self::node::{init, memory};
@@ -51,14 +51,12 @@ fn main() -> ExitCode {
     {
         return code;
     }
-    // Hidden helper verbs run before the command line is built, because building it takes milliseconds.
+    // Hidden helper verbs run before the command line is built, because they are not part of it.
     if let Some(code) = helpers::run() {
         return code;
     }
 
-    // Build the definition of the command line. A node starts faster if only the definition of its own verb is built.
-    let is_node_verb = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
-    let command = if is_node_verb { CommandLine::<NodeVerb>::command() } else { Cli::command() };
+    let command = command_line::definition(std::env::args_os());
     // The arguments decide whether the help is the short or the full one.
     let help_length = help::HelpLength::from_arguments(std::env::args_os());
     // `forgiving` allows negative numbers and `~` in values.
@@ -178,7 +176,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &CommandFrame) -> Result<Exit
         Verb::Cancel(args) => task_verb::Verb::Cancel(args).start(frame).await,
         Verb::Map(args) => args.start(frame).await,
         Verb::Job(verb) => verb.start(frame).await,
-        Verb::Node(NodeVerb::Node(args)) => node::run(*args, sources, frame).await,
+        Verb::Node(args) => node::run(*args, sources, frame).await,
         Verb::Master { verb } => verb.unwrap_or(roster::MasterVerb::Show).start(frame).await,
         Verb::Status(args) => args.start(frame).await,
         Verb::Top => tenure_cli::top(frame).await,
@@ -296,12 +294,6 @@ mod tests {
         ] {
             assert_eq!(read(words), words);
         }
-    }
-
-    #[test]
-    fn the_verb_of_a_node_is_the_same_when_it_is_built_alone() {
-        let help = |command: clap::Command| command.try_get_matches_from(["tenure", "node", "--help"]).unwrap_err();
-        assert_eq!(help(CommandLine::<NodeVerb>::command()).to_string(), help(Cli::command()).to_string());
     }
 
     #[test]

@@ -92,7 +92,7 @@ fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> R
 
 impl EffectiveSettings {
     /// Finds the settings of the node that these arguments start or describe, and reads its configuration file. There
-    /// are no settings if the arguments do something else. `command` is clap's definition of the whole command line,
+    /// are no settings if the arguments do something else. `command` is clap's definition of the command line,
     /// and `words` are the arguments of this process.
     pub(crate) fn load(command: &Command, words: &[OsString]) -> Result<Self, Diagnostic> {
         // Most commands do not start a node, and some of them must start fast.
