@@ -120,7 +120,11 @@ fn main() -> ExitCode {
         verb => verb,
     };
 
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if only_makes_requests(&verb) {
+        builder.worker_threads(1);
+    }
+    let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             frame.output.error(&Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}")));
@@ -136,6 +140,32 @@ fn main() -> ExitCode {
     // A handler that ignores its cancellation must not keep the process alive.
     runtime.shutdown_background();
     exit_code(result, &frame)
+}
+
+/// Returns true if a verb holds no session and runs no program. It works on the main thread, so one further thread
+/// suffices, which serves its connections even while the main thread waits for a slow reader of stdout.
+fn only_makes_requests(verb: &Verb) -> bool {
+    matches!(
+        verb,
+        Verb::Task(_)
+            | Verb::Ps(_)
+            | Verb::Logs(_)
+            | Verb::Cancel(_)
+            | Verb::Explain { .. }
+            | Verb::Kind(_)
+            | Verb::Schedule(_)
+            | Verb::Limit(_)
+            | Verb::Kv(_)
+            | Verb::Counter(_)
+            | Verb::Right(_)
+            | Verb::Actor(_)
+            | Verb::Status(_)
+            | Verb::Members(_)
+            | Verb::Master { .. }
+            | Verb::Events(_)
+            | Verb::Quota(_)
+            | Verb::Token(_)
+    )
 }
 
 /// Returns the exit code of a verb. Prints the error if the verb returned one.
