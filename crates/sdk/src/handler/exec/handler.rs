@@ -1,8 +1,8 @@
 //! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
 //!
-//! `run` calls `attempt`, which creates the command's report files and removes them afterwards. In between,
-//! `run_command` prepares the *workspace*, the directory with the files that were sent with the task, and lets the
-//! `CommandRunner` execute the command.
+//! `run` calls `attempt`, which removes the command's report files after `run_command`. That function prepares the
+//! *workspace*, the directory with the files that were sent with the task, and lets the `CommandRunner` execute the
+//! command.
 //!
 //! # Report files
 //!
@@ -23,9 +23,8 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -38,11 +37,12 @@ use tenure_api::types::{Encoding, Step, TaskProgress, given};
 use tenure_platform::LaunchCommand;
 use tenure_protocol::TaskId;
 use tenure_state::Calendar;
+use tokio_util::sync::CancellationToken;
 
 use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
 use super::peak_usage::PeakUsage;
-use super::runner::{CommandRunner, not_started, paced, try_spawn_blocking};
+use super::runner::{CommandRunner, PrepareCommand, not_started, paced, try_spawn_blocking};
 use super::step_files::ScriptFiles;
 use super::variables::Variables;
 use super::workspace::Workspaces;
@@ -115,13 +115,8 @@ impl ExecHandler {
         ReportFiles::create(self.data.as_deref())
     }
 
-    /// Returns the command with its environment.
-    pub(super) fn command(
-        &self,
-        exec: &ExecPayload,
-        variables: Variables,
-        files: &ReportFiles,
-    ) -> Result<LaunchCommand, TaskError> {
+    /// Returns the command with its environment, except for the paths of its report files.
+    pub(super) fn command(&self, exec: &ExecPayload, variables: Variables) -> Result<LaunchCommand, TaskError> {
         let (program, args) =
             exec.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
         let mut command = LaunchCommand::new(&program.0, args.iter().map(|word| &word.0));
@@ -134,10 +129,7 @@ impl ExecHandler {
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
             .set(exec.env.iter().map(|(name, value)| (name, &value.0)));
         variables.set_resource_variables(&mut command, exec);
-        command
-            .set(variables.into_pairs())
-            .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
-            .set([(waiting::VARIABLE, &files.waiting)]);
+        command.set(variables.into_pairs());
         Ok(command)
     }
 
@@ -157,12 +149,8 @@ impl ExecHandler {
         })?;
         // Asks for a grace period when the attempt is stopped, so that the command can end after SIGTERM.
         cx.need_time();
-        let files = tokio::select! {
-            biased;
-            files = paced(ExecAttemptFiles::create(self.data.clone())) => files?,
-            () = cx.cancelled() => return Err(TaskError::retry("stopped")),
-        };
-        let result = self.run_command(cx, exec, files.get(), may_pass_on).await;
+        let files = ExecAttemptFiles::new(self.data.clone());
+        let result = self.run_command(cx, exec, &files, may_pass_on).await;
         // An attempt that must stop does not wait for the disk.
         tokio::select! {
             biased;
@@ -177,15 +165,15 @@ impl ExecHandler {
         &self,
         cx: &TaskCx,
         exec: ExecPayload,
-        files: &ReportFiles,
+        files: &Arc<ExecAttemptFiles>,
         may_pass_on: bool,
     ) -> Result<Bytes, TaskError> {
         // Prepare the command's input, its directory and its environment.
         let input = exec.stdin()?;
-        if cx.has_steps() {
+        if needs_files_early(cx, &exec) {
             tokio::select! {
                 biased;
-                noted = Box::pin(paced(note_required_steps(cx, files.script()))) => noted?,
+                created = Box::pin(paced(create_files_early(cx, files))) => created?,
                 () = cx.cancelled() => return Err(TaskError::retry("stopped")),
             }
         }
@@ -196,14 +184,16 @@ impl ExecHandler {
             }
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
-        let command = self.command(&exec, Variables::at_node(cx).await, files)?;
+        let variables = Variables::at_node(cx).await;
+        let (command, files_of_start) = (self.command(&exec, variables)?, files.clone());
+        let command: PrepareCommand = Box::new(move || Ok(files_of_start.get_or_create()?.add_variables(command)));
 
         // Completes when the command must stop, and returns its grace period.
-        let (script, returns_files) = (files.script(), !exec.returned.is_empty());
+        let (paused, returns_files) = (CancellationToken::new(), !exec.returned.is_empty());
         let stop = async {
             tokio::select! {
                 () = cx.cancelled() => {}
-                () = script.paused() => {}
+                () = paused.cancelled() => {}
             }
             // The command gets four fifths of the attempt's grace period. The rest is for killing it and reporting.
             cx.grace() / 5 * 4
@@ -216,12 +206,17 @@ impl ExecHandler {
         let hold = has_resources.then(|| cx.hold_resources());
         let io = Io { input, written: capture, log: cx.reports().log().clone(), meter, has_resources, hold };
 
-        // Run the command. Meanwhile, watch its files for progress and for waits.
-        let work = self.runner.execute(exec, command, io, stop);
-        let ended_command = tokio::select! {
-            result = with_progress_reports(work, files, cx) => script.check_ending(result, returns_files)?,
-            never = lend_slot(files) => match never {},
+        // Run the command. Meanwhile, watch its files.
+        let ending = tokio::select! {
+            biased;
+            ending = self.runner.execute(exec, command, io, stop) => ending,
+            watched = paced(watch_files(files, cx, &paused)) => {
+                let Err(declined) = watched;
+                return Err(declined);
+            }
         };
+        let Some(files) = files.get() else { return Err(ending.expect_err("a command starts only with its files")) };
+        let ended_command = files.script().check_ending(ending, returns_files)?;
 
         // Collect the effects, and the files that the command returns from its workspace.
         let effects_read = read_effects(&files.effects, cx.effects());
@@ -236,8 +231,21 @@ impl ExecHandler {
     }
 }
 
-/// Records the stored steps that the script must reach. Declines the attempt if that fails.
-async fn note_required_steps(cx: &TaskCx, script: ScriptFiles) -> Result<(), TaskError> {
+/// Returns true if the report files must exist before the command's start, which otherwise creates them. Stored steps
+/// are noted beside them. And a node whose disk hangs must decline the attempt before it unpacks files on that disk, or
+/// uses up the command's time limit.
+fn needs_files_early(cx: &TaskCx, exec: &ExecPayload) -> bool {
+    cx.has_steps() || exec.has_workspace() || !cx.uploads.is_empty() || exec.timeout_ms > 0
+}
+
+/// Creates the report files, and records the stored steps that the script must reach. Declines the attempt if that
+/// fails.
+async fn create_files_early(cx: &TaskCx, files: &Arc<ExecAttemptFiles>) -> Result<(), TaskError> {
+    files.clone().create().await?;
+    if !cx.has_steps() {
+        return Ok(());
+    }
+    let script = files.get().expect("they were just created").script();
     let steps = steps_without_values(cx.client(), cx.task()).await;
     let steps = steps.map_err(|error| TaskError::postponed(format!("cannot read the stored steps: {error}")))?;
     let steps = Vec::from_iter(steps.iter().map(|record| Step::new(record, &Calendar::default())));
@@ -278,6 +286,14 @@ impl ReportFiles {
         let waiting = directory.path().join(spare::INTACT);
         File::create(&waiting)?;
         Ok(Self { effects, progress, waiting, directory: directory.into() })
+    }
+
+    /// Gives a command the paths of these files.
+    pub(super) fn add_variables(&self, mut command: LaunchCommand) -> LaunchCommand {
+        command
+            .set([("TENURE_EFFECTS", &self.effects), ("TENURE_PROGRESS", &self.progress)])
+            .set([(waiting::VARIABLE, &self.waiting)]);
+        command
     }
 
     /// Returns an error if files of the command were emptied, so that its result may be wrong.
@@ -329,30 +345,30 @@ fn decline_if_unprepared(error: TaskError, may_pass_on: bool) -> TaskError {
     if may_pass_on && error.is_retryable() && error.decline().is_none() { error.declining(true) } else { error }
 }
 
-/// Waits for the end of a command, and forwards its progress reports meanwhile.
-async fn with_progress_reports<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
-    let mut work = pin!(work);
-    let mut last_reported = None;
-    loop {
-        if let Ok(end) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
-            return end;
-        }
-        let current = files.progress();
-        if current != last_reported {
-            current.iter().for_each(|current| cx.report_progress(current.clone()));
-            last_reported = current;
-        }
-    }
-}
-
-/// Lends the slot of the calling handler back to the worker whenever its command waits for other tasks, so that these
-/// tasks can run in it.
-async fn lend_slot(files: &ReportFiles) -> ! {
+/// Watches the files of a command: forwards its progress, cancels `paused` when a step asks for a pause, and lends the
+/// slot of the calling handler to the tasks for which the command waits. Returns only if creating the files hangs.
+///
+/// One timer serves all of these, because setting a timer wakes another thread of the runtime.
+async fn watch_files(files: &ExecAttemptFiles, cx: &TaskCx, paused: &CancellationToken) -> Result<!, TaskError> {
+    let (mut checks, mut last_reported) = (0_u64, None);
     let mut _lent = None;
     loop {
-        tokio::time::sleep(WAITING_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        checks += 1;
+        files.give_up_if_overdue(Instant::now())?;
+        let Some(files) = files.get() else { continue };
+        if files.script().is_paused() {
+            paused.cancel();
+        }
         // The next wait begins before the last one ends, so the slot stays lent.
         _lent = files.is_waiting().then(|| Slot::lend_current(files.awaited()));
+        if checks.is_multiple_of(CHECKS_PER_PROGRESS) {
+            let current = files.progress();
+            if current != last_reported {
+                current.iter().for_each(|current| cx.report_progress(current.clone()));
+                last_reported = current;
+            }
+        }
     }
 }
 
@@ -435,16 +451,15 @@ const EFFECTS_MAX: u64 = spare::REPORT_MAX;
 /// Number of bytes at the end of the file with the progress that are read.
 const PROGRESS_MAX: u64 = 4 * 1024;
 
-/// Interval between two reads of a command's progress file.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two checks of a command's files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Interval between two checks whether a command waits for other tasks.
-const WAITING_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of these checks for each read of the progress file.
+const CHECKS_PER_PROGRESS: u64 = 4;
 
 #[cfg(test)]
 mod tests {
     use tenure_state::TaskEffect;
-    use tokio_util::sync::CancellationToken;
 
     use super::*;
     use crate::handler::exec::tests::{cx, run, shell};
@@ -459,6 +474,43 @@ mod tests {
         let report = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap();
         assert!(String::from_utf8_lossy(&report).contains(directory.to_str().unwrap()));
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn a_daemon_of_an_earlier_command_cannot_reach_the_files_of_a_later_one() {
+        let (data, meeting) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let handler = ExecHandler::new(false, None, Some(data.path().to_owned())).unwrap();
+        // The daemon writes through an open file, through its working directory and through the path.
+        let daemon = r#"exec 3>> "$TENURE_EFFECTS"; cd "$(dirname "$TENURE_EFFECTS")"; touch "$MEETING/ready"
+            while [ -d "$MEETING" ] && [ ! -e "$MEETING/go" ]; do sleep 0.01; done
+            line='{"add":"n"}'; echo "$line" >&3; echo "$line" >> effects; echo "$line" >> "$TENURE_EFFECTS"
+            touch "$MEETING/done""#;
+        let first = r#"setsid sh -c "$DAEMON" > /dev/null 2>&1 & until [ -e "$MEETING/ready" ]; do sleep 0.01; done"#;
+        let second = r#"touch "$MEETING/go"; until [ -e "$MEETING/done" ]; do sleep 0.01; done"#;
+        for script in [first, second] {
+            let env = [("DAEMON", daemon), ("MEETING", meeting.path().to_str().unwrap())];
+            let exec =
+                Exec { env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(), ..shell(script) };
+            let context = cx(CancellationToken::new());
+            handler.run(&context, exec.payload()).await.unwrap();
+            assert!(context.effects().take().is_empty());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_whose_files_cannot_be_created_is_declined_and_does_not_start() {
+        let data = tempfile::tempdir().unwrap();
+        fs::write(data.path().join(spare::REPORTS), "").unwrap();
+        let handler = ExecHandler::new(false, None, Some(data.path().to_owned())).unwrap();
+        let trace = data.path().join("started");
+        // With a time limit, the files are created before the start.
+        for timeout_ms in [0, 600_000] {
+            let exec = Exec { timeout_ms, ..shell(&format!("touch '{}'", trace.display())) };
+            let error = handler.run(&cx(CancellationToken::new()), exec.payload()).await.unwrap_err();
+            assert!(error.message().contains("cannot create the command's files"), "{error:?}");
+            assert_eq!((error.decline(), trace.exists()), (Some(true), false));
+        }
     }
 
     #[tokio::test]

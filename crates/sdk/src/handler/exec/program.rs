@@ -185,7 +185,7 @@ impl Program {
             env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
             ..ExecPayload::default()
         };
-        let command = self.handler.command(&exec, Variables::at_external_worker(task), files)?;
+        let command = files.add_variables(self.handler.command(&exec, Variables::at_external_worker(task))?);
 
         // Run it with the task's input on stdin.
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
@@ -207,7 +207,8 @@ impl Program {
                 () = script.paused() => PAUSE_GRACE,
             }
         };
-        let end = script.check_ending(self.handler.runner.execute(exec, command, io, stop).await, false)?;
+        let ending = self.handler.runner.execute(exec, Box::new(move || Ok(command)), io, stop).await;
+        let end = script.check_ending(ending, false)?;
 
         // An external worker has no files, so it keeps only the end of a long stdout.
         if end.cut.stdout_bytes > 0 {

@@ -7,8 +7,8 @@
 //! `launch` on a thread that may block, and `ProcessGroup::work` then supervises the processes.
 //!
 //! These functions pass three values along: the task's input (`ExecPayload`), the program to start with its arguments
-//! (`LaunchCommand`), and its stdin with the receivers of its output (`Io`). The result is a `GroupEnd`: the `cause` of
-//! the end, and in `printed` the exit code and the captured output.
+//! (`PrepareCommand`), and its stdin with the receivers of its output (`Io`). The result is a `GroupEnd`: the `cause`
+//! of the end, and in `printed` the exit code and the captured output.
 //!
 //! # Invariants
 //!
@@ -65,6 +65,9 @@ pub(super) struct CommandRunner {
     janitor: Mutex<Option<Arc<Janitor>>>,
 }
 
+/// A function that returns the program to start. It runs on the thread that starts the program, so it may block.
+pub(super) type PrepareCommand = Box<dyn FnOnce() -> Result<LaunchCommand, TaskError> + Send>;
+
 /// A command that has started, with its pipes.
 type StartedCommand = (ProcessGroup, (io::PipeWriter, OutputPipes));
 
@@ -95,7 +98,7 @@ impl CommandRunner {
     pub(super) async fn execute(
         self: &Arc<Self>,
         exec: ExecPayload,
-        command: LaunchCommand,
+        command: PrepareCommand,
         io: Io,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<GroupEnd, TaskError> {
@@ -132,7 +135,7 @@ impl CommandRunner {
     async fn run(
         self: Arc<Self>,
         exec: ExecPayload,
-        command: LaunchCommand,
+        command: PrepareCommand,
         mut io: Io,
         stop: impl Future<Output = StopRequest>,
         dropped: CancellationToken,
@@ -158,7 +161,7 @@ impl CommandRunner {
     async fn start(
         self: &Arc<Self>,
         exec: ExecPayload,
-        command: LaunchCommand,
+        command: PrepareCommand,
         has_resources: bool,
         log: AttemptLog,
     ) -> Result<StartedCommand, TaskError> {
@@ -179,11 +182,13 @@ impl CommandRunner {
     fn launch(
         &self,
         exec: &ExecPayload,
-        mut command: LaunchCommand,
+        prepare: PrepareCommand,
         has_resources: bool,
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
+        let mut command = prepare()?;
+
         // Choose the working directory.
         let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
         let directory = self.directories.get_or_init(directories).place(exec)?;

@@ -225,10 +225,15 @@ impl ScriptFiles {
     pub(super) async fn paused(&self) {
         loop {
             tokio::time::sleep(PAUSE_INTERVAL).await;
-            if self.0.join(PAUSE).exists() {
+            if self.is_paused() {
                 return;
             }
         }
+    }
+
+    /// Returns true if a step has asked for a pause.
+    pub(super) fn is_paused(&self) -> bool {
+        self.0.join(PAUSE).exists()
     }
 
     /// Applies the rule for changed code to the end of the script. A script whose task `returns_files` also fails if it
