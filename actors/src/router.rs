@@ -201,7 +201,7 @@ impl Drop for Port {
 
 impl Packet {
     fn is_batch(&self) -> bool {
-        matches!(&self.frame, ShardFrame::Request(request) if request.batch().is_some())
+        self.frame.requests().iter().any(|request| request.batch().is_some())
     }
 }
 
@@ -215,7 +215,7 @@ impl Tables {
             if let Some(next) = self.peers_after(Some(peer)).first() {
                 self.set_relay(origin, *next);
             }
-        } else if origin != peer && matches!(packet.frame, ShardFrame::Request(_)) {
+        } else if origin != peer && !packet.frame.requests().is_empty() {
             // The response must return along the path of this request.
             self.set_relay(origin, peer);
         }

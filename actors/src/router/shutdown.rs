@@ -15,7 +15,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use tenure_protocol::sharding::ShardFrame;
 use tenure_protocol::{NodeId, wire};
 
 use super::{Packet, QUEUE_BYTES, Router, RouterMessage, SendFailure, Tables};
@@ -53,7 +52,7 @@ impl Shutdown {
 
     pub(super) fn on_packet(&mut self, peer: NodeId, packet: &Packet, own: NodeId) {
         // Events and renewals never stop, and their subscribers cope with a loss.
-        let is_served = packet.to.node != own || matches!(packet.frame, ShardFrame::Request(_));
+        let is_served = packet.to.node != own || !packet.frame.requests().is_empty();
         self.served += u64::from(is_served && !packet.frame.is_of_feeds());
         if packet.is_batch() {
             self.batch_sources.insert(peer);

@@ -124,6 +124,20 @@ async fn a_node_that_has_drained_gets_no_batch_from_a_sender_that_was_silent() {
 }
 
 #[tokio::test]
+async fn batches_that_share_a_frame_are_delivered_or_bounced_like_one() {
+    let [leaving, sender] = chain([LinkRole::Node, LinkRole::Client]).await;
+    let ((host, mut requests), (port, mut responses)) = (leaving.router.open(1), sender.router.open(2));
+    let shared = |ids: [u64; 2]| ShardFrame::Batches(ids.map(|id| request(id, 0).requests()[0].clone()).into());
+    port.send(host.address, shared([1, 2]));
+    assert_eq!(next(&mut requests).await.1, shared([1, 2]));
+
+    let link = sender.router.0.lock().peers().next().expect("the two are linked");
+    sender.router.0.lock().on_leaving(link);
+    port.send(host.address, shared([3, 4]));
+    assert_eq!(next(&mut responses).await.1, ShardFrame::Responses(vec![Response::Retry(3), Response::Retry(4)]));
+}
+
+#[tokio::test]
 async fn an_announcement_holds_only_for_its_own_link() {
     let [_host, sender] = chain([LinkRole::Node; 2]).await;
     let mut tables = sender.router.0.lock();

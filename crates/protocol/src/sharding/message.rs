@@ -33,6 +33,8 @@ pub enum ShardFrame {
     Request(Request),
     /// From a host to a sender.
     Responses(Vec<Response>),
+    /// From a sender to a host: several [`Request::DeliverTimed`], in order. Since version 12.
+    Batches(Vec<Request>),
 }
 
 /// A request of a sender. Its batches, status requests and messages take their ids from one counter.
@@ -233,6 +235,16 @@ impl Request {
 }
 
 impl ShardFrame {
+    /// Returns the requests in this frame.
+    #[must_use]
+    pub fn requests(&self) -> &[Request] {
+        match self {
+            Self::Request(request) => std::slice::from_ref(request),
+            Self::Batches(requests) => requests,
+            Self::Responses(_) => &[],
+        }
+    }
+
     /// Returns the frame that the network sends back, in the host's name, if it cannot deliver this one.
     #[must_use]
     pub fn bounce(self) -> Option<Self> {
@@ -244,6 +256,10 @@ impl ShardFrame {
             }
             // A cancellation gets no response, so that its sender repeats it.
             Self::Request(request) => Response::Retry(request.batch()?.id),
+            Self::Batches(requests) => {
+                let batches = requests.iter().filter_map(Request::batch);
+                return Some(Self::Responses(batches.map(|batch| Response::Retry(batch.id)).collect()));
+            }
             Self::Responses(_) => return None,
         };
         Some(Self::Responses(vec![response]))
@@ -254,6 +270,7 @@ impl ShardFrame {
     pub fn is_of_feeds(&self) -> bool {
         match self {
             Self::Request(request) => matches!(request, Request::Renew { .. }),
+            Self::Batches(_) => false,
             Self::Responses(all) => {
                 all.iter().all(|it| matches!(it, Response::Event { .. } | Response::Renewed { .. }))
             }

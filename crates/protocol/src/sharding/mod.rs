@@ -34,6 +34,7 @@
 //! * A host begins no call after its timeout, and closes the reply port of a call that is cancelled (H22).
 //! * A subscriber gets each event once and in order, or a gap (H23).
 
+mod frames;
 mod host;
 mod message;
 mod placement;
@@ -42,6 +43,7 @@ mod subscriber;
 #[cfg(test)]
 mod tests;
 
+pub use frames::UnsentFrames;
 pub use host::{HostSettings, InstanceEnd, MessageOutcome, Passed, ShardHost, ShardHostInput, ShardHostOrder, Trouble};
 pub use message::{
     Batch, CAST_TIMEOUT, Callers, DeliveryFailure, Endpoint, MESSAGE_MAX, Message, Renewal, Request, Response,

@@ -277,6 +277,7 @@ impl World {
             (_, Event::Frame { from, to, frame: ShardFrame::Responses(responses) }) => {
                 self.step_sender(to.port as usize, SenderInput::Responses(from, responses))?;
             }
+            (_, Event::Frame { frame: ShardFrame::Batches(_), .. }) => unreachable!("each request has its own frame"),
             (_, Event::Placement(index, set)) => {
                 self.step_sender(index, SenderInput::Placed(placement(&set)))?;
                 self.place_audience(index, &placement(&set))?;

@@ -23,10 +23,10 @@ pub(super) fn open(client: &Client) -> Result<(Port, Deliveries, Handle), Error>
 }
 
 /// Passes responses, disconnections and timer ticks to `step`, until the links end. `step` returns the time of the next
-/// tick, and `deadline_changed` is notified when that time has changed otherwise.
+/// tick, and is also called when `step_due` is notified, for example because that time has changed.
 pub(super) async fn receive(
     mut deliveries: Deliveries,
-    deadline_changed: &Notify,
+    step_due: &Notify,
     step: impl Fn(&mut dyn Iterator<Item = SenderInput>) -> Option<Nanos>,
 ) {
     let (mut timer, mut deadline) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
@@ -40,14 +40,14 @@ pub(super) async fn receive(
                 deadline = None;
                 step(&mut std::iter::once(SenderInput::Tick));
             }
-            () = deadline_changed.notified() => {}
+            () = step_due.notified() => {}
         }
         // Pass on whatever has arrived. This also fetches the deadline, to which the timer is then set.
         let next = step(&mut arrived.drain(..).filter_map(|delivery| match delivery {
             RouterDelivery::Frame(from, ShardFrame::Responses(responses), _) => {
                 Some(SenderInput::Responses(from, responses))
             }
-            RouterDelivery::Frame(_, ShardFrame::Request(_), _) => None,
+            RouterDelivery::Frame(_, ShardFrame::Request(_) | ShardFrame::Batches(_), _) => None,
             RouterDelivery::Disconnected(node) => Some(SenderInput::Disconnected(node)),
         }));
         if let Some(next) = next.filter(|next| deadline != Some(*next)) {

@@ -238,13 +238,21 @@ impl ShardHostDriver {
     }
 
     fn receive(&mut self, delivery: RouterDelivery) {
-        if let RouterDelivery::Frame(from, ShardFrame::Request(request), _) = delivery {
-            // A new subscriber must not get the events that were published before its request.
-            if matches!(request, Request::Subscribe(..) | Request::Renew { .. }) {
-                self.pass_on_published();
+        match delivery {
+            RouterDelivery::Frame(from, ShardFrame::Request(request), _) => self.on_request(from, request),
+            RouterDelivery::Frame(from, ShardFrame::Batches(requests), _) => {
+                requests.into_iter().for_each(|request| self.on_request(from, request));
             }
-            self.step(ShardHostInput::Request(from, request));
+            RouterDelivery::Frame(_, ShardFrame::Responses(_), _) | RouterDelivery::Disconnected(_) => {}
         }
+    }
+
+    fn on_request(&mut self, from: Endpoint, request: Request) {
+        // A new subscriber must not get the events that were published before its request.
+        if matches!(request, Request::Subscribe(..) | Request::Renew { .. }) {
+            self.pass_on_published();
+        }
+        self.step(ShardHostInput::Request(from, request));
     }
 
     fn on_event(&mut self, event: Option<HostingEvent>) {

@@ -1,9 +1,10 @@
 //! Drives the sender of one kind of sharded actor, which all clones of a client share. The *sender* is the state
 //! machine `ShardSender`, which buffers messages and routes each one to the host of its key.
 //!
-//! Callers step the sender themselves, under a lock, so a message reaches its link without a detour through a task.
+//! Callers step the sender themselves, under a lock, so a lone message reaches its link without passing through a task.
 //! One task handles the responses, the timers and the changes of the placement. It runs on the runtime of the client's
-//! links, and ends only with them.
+//! links, and ends only with them. While several messages are in flight, that task also sends the frames. No frame
+//! could leave before its thread wakes up anyway, and the batches that arrive until then share frames.
 //!
 //! A *cast* is a message without a reply. The *placement* says which node holds each shard. The *depth* of a call is
 //! the number of handlers that wait for it in a chain of nested calls.
@@ -26,6 +27,7 @@ use tenure_actors::router::{Deliveries, Port};
 use tenure_protocol::Nanos;
 use tenure_protocol::sharding::{
     CAST_TIMEOUT, DeliveryFailure, MessageToSend, SenderInput, SenderOrder, ShardFrame, ShardPlacement, ShardSender,
+    UnsentFrames,
 };
 use tenure_protocol::version::Version;
 use tenure_state::{ActorFailure, KindSettings, SetId};
@@ -48,8 +50,8 @@ pub(super) struct OutgoingMessages {
     state: Mutex<OutgoingState>,
     /// Notified when messages have left the buffers.
     buffer_drained: Notify,
-    /// Notified when the sender has an earlier deadline.
-    deadline_changed: Notify,
+    /// Notified when the sender has an earlier deadline, or frames to send.
+    step_due: Notify,
     buffered_metric: Gauge,
     dropped_metric: Counter,
 }
@@ -57,6 +59,8 @@ pub(super) struct OutgoingMessages {
 #[derive(Default)]
 struct OutgoingState {
     sender: ShardSender,
+    /// The frames for other nodes that the next step sends.
+    unsent: UnsentFrames,
     /// The receivers of the calls in progress, by the id that the sender has given each message.
     callers: HashMap<u64, OutcomeReceiver>,
     /// True if the links have ended, so that no message can be sent any more.
@@ -101,7 +105,7 @@ impl OutgoingMessages {
             port,
             state: Mutex::new(OutgoingState { sender: ShardSender::new(version), ..OutgoingState::default() }),
             buffer_drained: Notify::new(),
-            deadline_changed: Notify::new(),
+            step_due: Notify::new(),
             buffered_metric: metrics::gauge!("tenure_sharded_buffered_messages", &labels),
             dropped_metric: metrics::counter!("tenure_sharded_dropped_total", &labels),
         });
@@ -180,11 +184,14 @@ impl OutgoingMessages {
         let deadline_before = state.sender.next_deadline();
         let submission = MessageToSend { body, call_depth, timeout: timeout.min(WAIT_MAX) };
         let id = state.sender.submit(tenure_actors::now(), key, submission, &mut orders);
-        if state.sender.next_deadline() != deadline_before {
-            self.deadline_changed.notify_one();
-        }
         state.callers.extend(caller.map(|caller| (id, caller)));
         self.carry_out(&mut state, orders);
+        if state.sender.messages() == 1 {
+            self.send_frames(&mut state);
+        }
+        if !state.unsent.is_empty() || state.sender.next_deadline() != deadline_before {
+            self.step_due.notify_one();
+        }
         Ok(id)
     }
 
@@ -322,6 +329,7 @@ impl OutgoingMessages {
             state.sender.step(now, input, &mut orders);
         }
         self.carry_out(&mut state, orders);
+        self.send_frames(&mut state);
         self.buffer_drained.notify_waiters();
         self.warn_of_missing_host(&mut state, now);
         state.sender.next_deadline()
@@ -341,7 +349,11 @@ impl OutgoingMessages {
         for order in orders {
             // A caller that has stopped waiting needs no outcome.
             match order {
-                SenderOrder::Send(to, request) => self.port.send(to, ShardFrame::Request(request)),
+                // A host in this process needs no link, so the thread of the links need not wake up for it.
+                SenderOrder::Send(to, request) if to.node == self.port.node() => {
+                    self.port.send(to, ShardFrame::Request(request));
+                }
+                SenderOrder::Send(to, request) => state.unsent.push(to, request),
                 SenderOrder::Replied(id, reply) => match state.callers.remove(&id) {
                     Some(OutcomeReceiver::Waiting(caller)) => drop(caller.send(Ok(reply))),
                     Some(OutcomeReceiver::Port(_, port)) => drop(port.send(reply.into())),
@@ -358,6 +370,10 @@ impl OutgoingMessages {
             }
         }
         self.update_metric(state);
+    }
+
+    fn send_frames(&self, state: &mut OutgoingState) {
+        state.unsent.flush(|to, frame| self.port.send(to, frame));
     }
 
     /// Updates the gauge of buffered messages by the difference, because several clients of a process may share it.
@@ -390,7 +406,7 @@ impl EndSenderOnDrop {
             never = mismatch::report(client.clone(), outgoing.set.clone(), settings, has_other_version) => match never {},
             never = placement::follow(&client, &outgoing.set, |placement| outgoing.place(placement)) => match never {},
             never = outgoing.follow_version(&client) => match never {},
-            () = endpoint::receive(deliveries, &outgoing.deadline_changed, |inputs| outgoing.step(inputs)) => {}
+            () = endpoint::receive(deliveries, &outgoing.step_due, |inputs| outgoing.step(inputs)) => {}
         }
     }
 }
@@ -398,6 +414,7 @@ impl EndSenderOnDrop {
 impl Drop for EndSenderOnDrop {
     fn drop(&mut self) {
         let (outgoing, mut state) = (&self.0, self.0.state.lock());
+        outgoing.send_frames(&mut state);
         // The buffered casts count as dropped. The callers notice the end when their channels are dropped.
         let casts = std::mem::take(&mut state.sender).casts() as u64;
         (state.has_ended, state.dropped) = (true, state.dropped + casts);
