@@ -140,7 +140,6 @@ pub(super) struct HostSession {
 pub struct ActorHosts {
     tasks: JoinSet<()>,
     kinds: Vec<Arc<HostLifecycle>>,
-    singletons: Vec<Arc<HostLifecycle>>,
 }
 
 /// The progress of a node in joining the hosts of its kinds.
@@ -193,7 +192,6 @@ impl ActorHosts {
             let signals = Arc::new(HostLifecycle { is_durable, is_singleton, ..HostLifecycle::default() });
             if is_singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
-                hosts.singletons.push(signals.clone());
             }
             if matches!(hosted.driver, SessionDriver::Links(_)) {
                 let settings = KindSettings { version: hosted.version, host: Some((node.into(), hosted.shards)) };
@@ -206,9 +204,14 @@ impl ActorHosts {
         // The first node to start gets all singletons. `spread` later gives some of them up to other nodes.
         if singletons.len() > 1 {
             let spread = spread::run(client.clone(), node.into(), singletons);
-            hosts.tasks.spawn(hosts.singletons[0].leaving.clone().run_until_cancelled_owned(spread).map(drop));
+            let leaving = hosts.singletons().next().expect("there are several").leaving.clone();
+            hosts.tasks.spawn(leaving.run_until_cancelled_owned(spread).map(drop));
         }
         hosts
+    }
+
+    fn singletons(&self) -> impl Iterator<Item = &Arc<HostLifecycle>> {
+        self.kinds.iter().filter(|kind| kind.is_singleton)
     }
 
     /// Waits until the node has joined the hosts of each kind, or was refused. Cancellation safe.
@@ -261,7 +264,7 @@ impl ActorHosts {
         let mut limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
         // Only sharded actors set a limit. Without them, there is something to wait for only if a running turn of a
         // durable actor may still call a singleton.
-        if limit.is_zero() && !self.singletons.is_empty() && self.kinds.iter().any(|kind| kind.is_durable) {
+        if limit.is_zero() && self.singletons().next().is_some() && self.kinds.iter().any(|kind| kind.is_durable) {
             limit = RUNNING_TURNS_MAX;
         }
         let steps = async {
@@ -279,8 +282,9 @@ impl ActorHosts {
 
             // The singletons stop last, because the work above may have called them. Their `post_stop` can still call
             // sharded actors.
-            self.singletons.iter().for_each(|kind| kind.leaving.cancel());
-            future::join_all(self.singletons.iter().map(|kind| kind.ended.cancelled())).await;
+            self.singletons().for_each(|kind| kind.leaving.cancel());
+            let ended = future::join_all(self.singletons().map(|kind| kind.ended.cancelled()));
+            ended.await;
             flush().await;
         };
         if !limit.is_zero() {
