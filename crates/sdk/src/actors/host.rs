@@ -45,6 +45,7 @@
 //! * All work of a host is dropped when its session ends. The node then joins again with a new one.
 //! * The node ends the session of a singleton or of sharded actors only after their last instance has been dropped.
 
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -178,9 +179,14 @@ pub(super) struct HostLifecycle {
     pub(super) no_quorum: CancellationToken,
     /// The session under which a singleton runs on this node, while it does.
     running: watch::Sender<Option<SessionId>>,
-    /// Each running batch of a durable actor holds a receiver of this channel, and so does each callback of any other.
+    /// Each running batch of a durable actor holds a receiver of this channel.
     pub(super) turns: Mutex<watch::Sender<()>>,
+    /// The lock of each instance of a singleton or a sharded actor, by the address of the lock.
+    pub(super) callback_locks: Mutex<HashMap<usize, CallbackLock>>,
 }
+
+/// The lock that an instance holds during each of its callbacks. It guards the error that has ended the instance.
+pub(super) type CallbackLock = Arc<tokio::sync::Mutex<Option<String>>>;
 
 impl ActorHosts {
     /// Begins to host these kinds on the current runtime, for the node with this name.
@@ -249,11 +255,19 @@ impl ActorHosts {
     }
 
     async fn await_running_turns(&self, is_awaited: impl Fn(&HostLifecycle) -> bool) {
-        // Later turns subscribe to the fresh channel that `take` leaves behind. The old channel closes when the last of
-        // the running turns has dropped its receiver.
-        let kinds = self.kinds.iter().filter(|kind| is_awaited(kind));
-        let running = Vec::from_iter(kinds.map(|kind| std::mem::take(&mut *kind.turns.lock())));
-        future::join_all(running.iter().map(watch::Sender::closed)).await;
+        let (mut turns, mut callbacks) = (Vec::new(), Vec::<CallbackLock>::new());
+        for kind in &self.kinds {
+            if is_awaited(kind) {
+                // Later turns subscribe to the fresh channel that `take` leaves behind. The old channel closes when the
+                // last of the running turns has dropped its receiver.
+                turns.push(std::mem::take(&mut *kind.turns.lock()));
+                callbacks.extend(kind.callback_locks.lock().values().filter(|lock| lock.try_lock().is_err()).cloned());
+            }
+        }
+        // The locks are fair, so a callback that begins later does not prolong the wait.
+        let callbacks = future::join_all(callbacks.into_iter().map(|lock| lock.lock_owned().map(drop)));
+        callbacks.await;
+        future::join_all(turns.iter().map(watch::Sender::closed)).await;
     }
 
     /// Lets the actors finish their work before the node gives up any shard. Cancellation safe.
@@ -720,3 +734,26 @@ const END_PAUSE: Duration = Duration::from_secs(1);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_wait_for_handlers_covers_the_running_callback_and_not_the_next() {
+        let (kind, [busy, idle]) = (Arc::<HostLifecycle>::default(), <[CallbackLock; 2]>::default());
+        kind.callback_locks.lock().extend([(1, busy.clone()), (2, idle.clone())]);
+        let hosts = ActorHosts { kinds: vec![kind], ..ActorHosts::default() };
+        let running = busy.lock().await;
+        let mut wait = pin!(hosts.await_running_handlers());
+        assert!(wait.as_mut().now_or_never().is_none());
+
+        let _begun_later = idle.lock().await;
+        let mut next = pin!(busy.lock());
+        assert!(next.as_mut().now_or_never().is_none());
+        drop(running);
+        wait.await;
+    }
+}

@@ -48,7 +48,14 @@ pub(in crate::actors) fn make<A: Actor>(
     let cx = cx.with_depth(life.depth.clone());
     let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(cx.clone())))
         .map_err(|panic| format!("its closure panicked: {}", tenure_actors::panic_message(&*panic)))?;
+    member.signals.callback_locks.lock().insert(Arc::as_ptr(&life.failure).addr(), life.failure.clone());
     Ok((GuardedActor { actor, member: member.clone(), cx, life }, arguments))
+}
+
+impl<A> Drop for GuardedActor<A> {
+    fn drop(&mut self) {
+        self.member.signals.callback_locks.lock().remove(&Arc::as_ptr(&self.life.failure).addr());
+    }
 }
 
 type GuardedOutcome<T> = Result<T, ActorProcessingErr>;
@@ -80,10 +87,8 @@ impl<A> GuardedActor<A> {
         // This is the exception for a shutdown of the whole cluster. The token `no_quorum` is cancelled when this node
         // is leaving, and so many voters have left that the cluster cannot respond.
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
-        let HostSession { kind, session, signals, .. } = &self.member;
-        // A node that shuts down waits until this receiver is dropped.
-        let _running = signals.turns.lock().subscribe();
-        // The lock is held during the callback, so a reader of the failure waits until the callback has ended.
+        let HostSession { kind, session, .. } = &self.member;
+        // A reader of the failure, and a node that shuts down, wait for this lock until the callback has ended.
         let mut failure = self.life.failure.lock().await;
 
         // The check returns the time until the next check is due. An exempt callback gets one second at a time.

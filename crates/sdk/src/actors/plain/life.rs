@@ -25,6 +25,7 @@ use tenure_state::ActorFailure;
 use tokio::sync::{Notify, oneshot};
 
 use super::message_in_flight::{MailboxMarker, MessageInFlight};
+use crate::actors::host::CallbackLock;
 
 tokio::task_local! {
     /// The instance whose callback the present task runs.
@@ -39,7 +40,7 @@ pub(in crate::actors) struct ActorLifecycle {
     /// Notified when a singleton fails, or begins its `post_stop`.
     pub(in crate::actors) ending: Notify,
     /// The error that has ended the instance. It is locked during each callback.
-    pub(super) failure: tokio::sync::Mutex<Option<String>>,
+    pub(super) failure: CallbackLock,
     /// True if the instance has stopped gracefully, which means that `post_stop` has succeeded.
     pub(super) has_stopped_in_order: AtomicBool,
     /// The [depth](tenure_protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
