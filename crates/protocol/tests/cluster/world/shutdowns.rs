@@ -53,14 +53,18 @@ pub struct Shutdown {
     is_last_host: bool,
     /// The progress that it has last announced, and the time of that announcement.
     progress: (Departure, u64),
-    /// The time at which it has announced that it has finished.
-    finished: Option<u64>,
     /// The time at which it has begun to transfer its leadership.
     transfer: Option<u64>,
     /// The time of its exit, if no node could ask it to stay then.
     free_exit: Option<u64>,
     /// True if the output of a script has said that it stays.
     has_stayed: bool,
+}
+
+impl Shutdown {
+    fn has_finished(&self) -> bool {
+        self.progress.0 == Departure::Finished
+    }
 }
 
 impl World {
@@ -75,7 +79,6 @@ impl World {
             is_drained: false,
             is_last_host: false,
             progress: (Departure::Working, began),
-            finished: None,
             transfer: None,
             free_exit: None,
             has_stayed: false,
@@ -105,9 +108,8 @@ impl World {
         let has_done_own_work = is_drained && self.time >= actors_end;
         let has_served = !is_last_host || (has_done_own_work && self.serve_others(at));
         let mut shutdown = self.shutdowns[&at];
-        if shutdown.finished.is_none() && has_done_own_work && has_served {
-            (shutdown.finished, shutdown.is_last_host) = (Some(self.time), false);
-            shutdown.progress = (Departure::Finished, self.time);
+        if !shutdown.has_finished() && has_done_own_work && has_served {
+            (shutdown.progress, shutdown.is_last_host) = ((Departure::Finished, self.time), false);
             self.shutdowns.insert(at, shutdown);
             self.step(at, LocalInput::Replica(replica::Input::Leave));
             self.step(at, LocalInput::Replica(replica::Input::Depart(Departure::Finished)));
@@ -116,7 +118,7 @@ impl World {
         let status = replica.status(self.hosts[at].local(self.time));
         let is_in_drain_time = self.time < shutdown.deadline;
         let may_transfer = shutdown.transfer.is_none_or(|since| self.time < since + TRANSFER_MAX);
-        if shutdown.finished.is_some() {
+        if shutdown.has_finished() {
             if status.is_needed && is_in_drain_time {
                 if !std::mem::replace(&mut shutdown.has_stayed, true) {
                     self.show(at, || "stays for the quorum".into());
@@ -208,7 +210,7 @@ impl World {
 
     /// Checks that a voter stays only while another node works, and the voters that keep running are no quorum.
     fn stays_for_a_reason(&self, at: usize) -> Verdict {
-        let has_worked = |shutdown: &Shutdown| shutdown.finished.is_none_or(|time| self.is_recent(time));
+        let has_worked = |shutdown: &Shutdown| !shutdown.has_finished() || self.is_recent(shutdown.progress.1);
         if !self.shutdowns.iter().any(|(other, shutdown)| *other != at && has_worked(shutdown)) {
             return Err(format!("F47 n{} stays, although all other nodes have finished", at + 1));
         }
@@ -221,7 +223,7 @@ impl World {
 
     /// Returns a node that still works, and whose announcement must have arrived.
     fn announced_worker(&self) -> Option<usize> {
-        let works = |shutdown: &Shutdown| shutdown.finished.is_none() && !self.is_recent(shutdown.began);
+        let works = |shutdown: &Shutdown| !shutdown.has_finished() && !self.is_recent(shutdown.began);
         (0..self.hosts.len()).find(|at| self.hosts[*at].machines.is_some() && self.shutdown_of(*at).is_some_and(works))
     }
 
