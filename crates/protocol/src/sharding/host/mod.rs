@@ -344,8 +344,9 @@ impl ShardHost {
     fn admit(&mut self, now: Nanos, from: Endpoint, batch: &Batch, depth: u8) -> Result<(), Response> {
         let HostSettings { shards, version, max_actors, .. } = self.settings;
         let number = shard_of(batch.key.as_bytes(), shards);
-        let is_refused = is_new_work(self.quiescing_node, from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
-        let may_accept = self.has_room_for(batch) && !is_refused;
+        // `update` would return new work too, but the checks below could reject it first, although another host may
+        // soon take it.
+        let may_accept = self.has_room_for(batch) && !is_refused(self.quiescing_node, from, depth);
 
         // The sender must have named a grant of this host for the key's shard. If that shard is revoked, `takes` also
         // requires the batch to be deeper than one of the shard's running handlers, because only then can such a
@@ -411,8 +412,8 @@ impl ShardHost {
         let cx =
             &mut HostContext { now, key, settings: &self.settings, shard, responses, feeds: &mut self.feeds, orders };
         change(actor, cx);
-        if self.quiescing_node.is_some() && !is_on(Bug::TakesWorkWhileQuiescing) {
-            actor.settle_if(cx, |batch, _| is_new_work(self.quiescing_node, batch.from, batch.depth));
+        if self.quiescing_node.is_some() {
+            actor.settle_if(cx, |batch, _| is_refused(self.quiescing_node, batch.from, batch.depth));
         }
         // If the change has spent the shard's token, ask for the next one. A revoked shard needs it, too, because its
         // handlers may still call its other keys.
@@ -462,6 +463,11 @@ impl ShardHost {
         let HostSettings { idle_timeout, stop_timeout, .. } = self.settings;
         self.sweep_at = now + (idle_timeout.min(stop_timeout) / 4).clamp(SWEEP_MIN, SWEEP_MAX);
     }
+}
+
+/// Returns true if a host returns such a batch to its sender, whether the batch is arriving or already queued.
+fn is_refused(quiescing_node: Option<NodeId>, from: Endpoint, depth: u8) -> bool {
+    is_new_work(quiescing_node, from, depth) && !is_on(Bug::TakesWorkWhileQuiescing)
 }
 
 /// Returns true if a host is quiescing, and such a batch does not belong to work that is in progress: it comes from

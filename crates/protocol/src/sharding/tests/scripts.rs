@@ -515,6 +515,15 @@ fn a_quiescing_host_finishes_its_work_and_takes_only_calls_of_handlers() {
 }
 
 #[test]
+fn a_quiescing_host_returns_a_batch_that_it_would_otherwise_reject() {
+    let mut script = Script::new(HostSettings { max_actors: 1, ..SETTINGS });
+    let [running, new] = ["a", "b"].map(|key| script.batch(key));
+    script.begin(&running);
+    script.tell_host(ShardHostInput::Quiesce(NodeId(SENDER.node.0 + 1)));
+    assert_eq!(script.deliver(&new), [response(Response::Retry(new.id))]);
+}
+
+#[test]
 fn a_quiescing_host_returns_the_messages_that_it_has_not_begun() {
     let mut script = Script::new(SETTINGS);
     let (running, waiting) = (script.long_batch("a", &[false; 3]), script.batch("b"));
