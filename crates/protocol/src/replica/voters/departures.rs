@@ -149,9 +149,12 @@ impl Replica {
         }
     }
 
-    /// Returns the least progress among the other nodes that shut down.
+    /// Returns the least progress among the other nodes that shut down. A node without links waits for none of them,
+    /// because neither their progress nor their messages can reach it.
     pub(in crate::replica) fn slowest_departure(&self) -> Departure {
-        if self.part() == Part::Outside && !is_on(Bug::OverlooksLeavingNodes) {
+        if self.known_nodes.links().next().is_none() {
+            Departure::Finished
+        } else if self.part() == Part::Outside && !is_on(Bug::OverlooksLeavingNodes) {
             self.departures.reported.unwrap_or(Departure::Working)
         } else {
             self.departures.slowest_peer(self.node)
