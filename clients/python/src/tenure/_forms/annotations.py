@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from .codecs import PLAIN
-from .hints import evaluated
+from .hints import Scope, evaluated
 from .shapes import Reader, Shape
 
 
@@ -52,11 +52,17 @@ def check_subclasses(value: Any, shape: Shape, has_subclass: bool) -> None:
             shape.restore(value, builds=False)
 
 
+def read_shape(annotation: Any, scope: Scope) -> tuple[Shape, bool]:
+    """Return the shape of an annotation, and true if it names a subclass that is sent as its base class."""
+    reader = Reader()
+    return reader.shape_of(annotation, scope), reader.has_subclass
+
+
 def _shape_of(wanted: Any) -> tuple[Shape, bool]:
     try:
-        return _read(wanted)
+        return _cached_shape(wanted)
     except TypeError:  # The metadata of `Annotated` may have no hash.
-        return _read.__wrapped__(wanted)
+        return read_shape(wanted, {})
 
 
 @lru_cache(maxsize=1024)
@@ -65,7 +71,5 @@ def _evaluated(annotation: str, module: str) -> Any:
 
 
 @lru_cache(maxsize=1024)
-def _read(wanted: Any) -> tuple[Shape, bool]:
-    """Return the shape of a type, and true if it names a subclass that is sent as its base class."""
-    reader = Reader()
-    return reader.shape_of(wanted, {}), reader.has_subclass
+def _cached_shape(wanted: Any) -> tuple[Shape, bool]:
+    return read_shape(wanted, {})

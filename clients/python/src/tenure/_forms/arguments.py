@@ -25,13 +25,14 @@ from typing import Any
 
 from .._base.decorators import is_transparent, only_passes_on
 from .._base.text import json_text
+from .annotations import read_shape
 from .codecs import PLAIN
 from .decoding import entries_of, from_json
 from .expected import Expected, ExpectedArguments
 from .foreign import NO_ARGUMENTS, Arguments, readings_of
 from .hints import scope_of
 from .released.inputs import CallEncoder, Header, Origin, check_claims
-from .shapes import ANY, NONE, Reader, Shape
+from .shapes import ANY, NONE, Shape
 from .values import TAG
 
 _TAG = TAG.encode()
@@ -189,8 +190,7 @@ class Parameters:
     @cached_property
     def returned(self) -> tuple[Shape, bool]:
         """The shape of the result, and true if it names a subclass that is sent as its base class."""
-        reader = Reader()
-        return reader.shape_of(self._signature.return_annotation, scope_of(self._function)), reader.has_subclass
+        return read_shape(self._signature.return_annotation, scope_of(self._function))
 
     @property
     def _name(self) -> str:
