@@ -125,7 +125,7 @@ def _is_timeout(handle: Any) -> bool:
     """Return true if a ready callback is a timeout. ``asyncio.timeout`` sets no timer if its deadline has passed."""
     if isinstance(handle, asyncio.TimerHandle):
         return not _ends_sleep(handle)
-    return getattr(handle._callback, "__name__", "") == "_on_timeout"
+    return sys.version_info >= (3, 11) and isinstance(getattr(handle._callback, "__self__", None), asyncio.Timeout)
 
 
 def _ends_sleep(timer: Any) -> bool:
