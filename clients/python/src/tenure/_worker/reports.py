@@ -91,6 +91,11 @@ class Reports:
         self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="tenure-report")
         self._lock = threading.Lock()
         self._logs: dict[Run, _Log] = {}
+        #: The attempts whose output is being collected, each with the time at which it is sent, the earliest first.
+        self._flush_times: dict[Run, float] = {}
+        #: True while a thread runs ``_flush_when_due``.
+        self._has_flush_timer = False
+        self._is_closed = threading.Event()
         #: Small results without effects or output.
         self._results = results
         for _ in range(BATCHES_MAX):
@@ -98,6 +103,7 @@ class Reports:
 
     def close(self) -> None:
         """Send nothing more."""
+        self._is_closed.set()
         self._results.close()
         self._threads.shutdown(wait=False)
 
@@ -110,9 +116,9 @@ class Reports:
             dropped = max(0, len(log.data) - UNSENT_MAX)
             del log.data[:dropped]
             log.offset += dropped
-            was_scheduled, log.is_flush_scheduled = log.is_flush_scheduled, True
-        if not was_scheduled:
-            self._in_background(self._flush, run, log, LOG_PAUSE)
+            if not log.is_flush_scheduled:
+                log.is_flush_scheduled, self._flush_times[run] = True, now() + LOG_PAUSE
+                self._has_flush_timer = self._has_flush_timer or self._in_background(self._flush_when_due)
 
     def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
         """Forward a function's request, such as a checkpoint, to the node. ``answer`` receives the outcome."""
@@ -191,9 +197,21 @@ class Reports:
             return False
         return True
 
-    def _flush(self, run: Run, log: _Log, pause: float) -> None:
-        """Wait ``pause`` seconds for more output, and then send the unsent part of a log."""
-        time.sleep(pause)
+    def _flush_when_due(self) -> None:
+        """Send each log at its time, until no output is being collected. A short attempt ends before that time."""
+        left = 0.0
+        while not self._is_closed.wait(left):
+            with self._lock:
+                if not self._flush_times:
+                    self._has_flush_timer = False
+                    return
+                run, due = next(iter(self._flush_times.items()))
+                if not (left := max(0.0, due - now())):
+                    del self._flush_times[run]
+                    self._in_background(self._flush, run, self._logs[run])
+
+    def _flush(self, run: Run, log: _Log) -> None:
+        """Send the unsent part of a log."""
         with log.sending:
             with self._lock:
                 data, offset = bytes(log.data), log.offset
@@ -251,6 +269,7 @@ class Reports:
         try:
             with self._lock:
                 log = self._logs.pop(run, None)
+                self._flush_times.pop(run, None)
 
             # An attempt that was stopped because the lease ended (`is_given_up`) is not reported. The node has not
             # ordered that stop, so it would accept the partial result of the interrupted function. Once the
@@ -258,7 +277,7 @@ class Reports:
             survives = run.start.survives > 0 and self._link.can_move
             if not run.is_given_up and (survives or not self._is_lost()):
                 if log is not None:
-                    self._flush(run, log, 0.0)
+                    self._flush(run, log)
                 self._deliver(run, verb, report)
                 if verb == "complete" and not run.is_stopped:
                     may_be_aborted = False
