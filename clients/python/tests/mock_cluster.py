@@ -169,6 +169,9 @@ class MockCluster:
             self.changed.wait(body["wait_ms"] / 1000)
             return 200, {"stop": [fence for fence in body["held"] if own.get(fence, {}).get("state") != "assigned"]}
         if verb == "results":
+            for it in body["results"]:
+                if "log" in it:
+                    self.of_worker(id, worker, "log", {"fence": it["fence"], "offset": 0, "output": it.pop("log")})
             statuses = {it["fence"]: self.of_worker(id, worker, "complete", it)[0] for it in body["results"]}
             return 200, {"recorded": [fence for fence, status in statuses.items() if status == 200]}
         task = own.get(body["fence"])

@@ -9,6 +9,7 @@ from mock_cluster import MockCluster
 from test_cluster import Cluster
 
 import tenure
+from tenure._worker import reports
 from tenure._worker.reports import Reports
 
 
@@ -22,6 +23,27 @@ def log_of(cluster: MockCluster, task: str) -> str:
 
 
 class Logs(Cluster):
+    def requests_for(self, text: str, *, refuses_batch: bool = False) -> list[str]:
+        """Run a task that logs this text, and return the requests that have reported about it."""
+        cluster, client = self.start()
+        if refuses_batch:
+            cluster.fault = lambda _, path: (400, {"code": "invalid"}) if path.endswith("/results") else None
+        with mock.patch.object(reports, "LOG_PAUSE", 3600.0):
+            self.work(cluster, say, ttl=120.0)
+            client.submit(say, text).result(20)
+        assert log_of(cluster, "t1") == f"{text}\n"
+        verbs = [request.rpartition("/")[2] for request in cluster.requests]
+        return [verb for verb in verbs if verb in ("log", "results", "complete")]
+
+    def test_a_short_log_travels_with_its_result(self) -> None:
+        assert self.requests_for("für 7") == ["results"]
+
+    def test_a_long_log_precedes_its_result(self) -> None:
+        assert self.requests_for("a" * reports.BATCHED_RESULT_MAX) == ["log", "complete"]
+
+    def test_a_log_is_sent_again_if_its_batch_is_refused(self) -> None:
+        assert self.requests_for("für 7", refuses_batch=True) == ["results", "log", "complete"]
+
     def test_the_output_of_running_attempts_arrives_and_so_does_the_rest(self) -> None:
         cluster, client = self.start()
         may_end = threading.Event()

@@ -179,7 +179,7 @@ async fn complete(
     state.recorded(&view, attempt, is_done(&view, attempt))
 }
 
-/// Takes several results, which then share a commit.
+/// Takes several results with their logs. The results then share a commit.
 async fn results(
     state: HttpState,
     headers: HeaderMap,
@@ -188,16 +188,19 @@ async fn results(
 ) -> HandlerResult<RecordedResults> {
     let example = r#"{"results": [{"attempt": "t42#1", "fence": 7, "output": "done"}]}"#;
     let AttemptResults { results, .. } = read(body::counted(body, &shapes::RESULTS)?, example)?;
-    let parse = |AttemptResult { attempt, fence, output, output_encoding, .. }| {
+    let parse = |AttemptResult { attempt, fence, output, output_encoding, log, log_encoding, .. }| {
         let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
-        Ok((parse_attempt(&attempt)?, Fence(fence), output))
+        let log = given(log, log_encoding.as_ref()).map_err(invalid)?;
+        Ok((parse_attempt(&attempt)?, Fence(fence), output, log))
     };
     let results: Vec<_> = results.into_iter().map(parse).collect::<Result<_, Diagnostic>>()?;
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
-    let record = async |(attempt, fence, output)| {
-        let is_held = workers.held(&id, fence).is_some_and(|held| held.cx.attempt() == attempt);
-        let is_new = is_held && workers.finish(&id, fence, Ok(output));
+    let record = async |(attempt, fence, output, log): (Attempt, Fence, Bytes, Bytes)| {
+        let is_new = workers.held(&id, fence).filter(|held| held.cx.attempt() == attempt).is_some_and(|held| {
+            held.log(Some(0), &log);
+            workers.finish(&id, fence, Ok(output))
+        });
         let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(DONE_WAIT)).await.ok()?;
         is_done(&view, attempt).then_some(fence.0)
     };

@@ -239,6 +239,27 @@ async fn the_output_of_a_worker_is_stored_once() {
 }
 
 #[tokio::test]
+async fn the_log_of_a_result_is_stored_once_and_only_for_its_own_attempt() {
+    let fixture = fixture();
+    let worker = fixture.register().await;
+    let (task, fence) = fixture.start().await;
+    fixture.post(&format!("{worker}/poll"), json!({ "wait_ms": 20_000 })).await.unwrap();
+    fixture.post(&format!("{worker}/log"), json!({ "fence": fence.0, "output": "one " })).await.unwrap();
+    let other = json!({ "attempt": format!("{task}#2"), "fence": fence.0, "log": "not this attempt" });
+    let own =
+        json!({ "attempt": format!("{task}#1"), "fence": fence.0, "log": "b25lIHR3bw==", "log_encoding": "base64" });
+    let answer = fixture.post(&format!("{worker}/results"), json!({ "results": [other, own] })).await.unwrap();
+    assert_eq!(answer["recorded"], json!([fence.0]));
+    let mut text = Vec::new();
+    while text.len() < 7 {
+        let part =
+            fixture.task_logs.read(Attempt { task, number: 1 }, text.len() as u64, Duration::from_secs(20)).await;
+        text.extend_from_slice(&part.bytes);
+    }
+    assert_eq!(text, b"one two");
+}
+
+#[tokio::test]
 async fn a_worker_offers_only_valid_resources() {
     let fixture = fixture();
     fixture.register().await;

@@ -8,8 +8,8 @@ The *report* of an attempt's end has one of four verbs: ``complete`` for a resul
 pause, and ``release``, which hands the attempt back. If the node refuses a report, a short failure with the reason
 takes its place. If a result reaches no node, the attempt is handed back, because its function has not failed.
 
-``end`` turns an outcome into a report. Small results go out in batches, in ``_send_results``. Every other report goes
-through ``_report``, which first sends the rest of the attempt's log and then calls ``_deliver``.
+``end`` turns an outcome into a report. Small results go out in batches, with their logs, in ``_send_results``. Every
+other report goes through ``_report``, which first sends the rest of the attempt's log and then calls ``_deliver``.
 
 A *registration* is the worker's membership at a node, which lasts as long as its lease of ``ttl`` seconds is renewed.
 The ``Link`` makes the requests to that node. A worker *moves* when it resumes its registration at another node (see
@@ -96,7 +96,7 @@ class Reports:
         #: True while a thread runs ``_flush_when_due``.
         self._has_flush_timer = False
         self._is_closed = threading.Event()
-        #: Small results without effects or output.
+        #: Small results without effects.
         self._results = results
         for _ in range(BATCHES_MAX):
             threading.Thread(target=self._send_results, name="tenure-results", daemon=True).start()
@@ -160,8 +160,7 @@ class Reports:
 
         # The function has returned a result.
         run.has_steps = outcome.has_steps
-        fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
-        if fits_batch and not run.is_stopped:
+        if not outcome.effects and not run.is_stopped and self._hold_log(run, BATCHED_RESULT_MAX - len(outcome.output)):
             self._results.add(run, outcome)
         else:
             self._in_background(self._report, run, "complete", _result(run, outcome))
@@ -185,6 +184,14 @@ class Reports:
             report["pause"] = suspension.pause
             self._notes.event(f"{name}: pauses: {suspension.pause}")
         self._in_background(self._report, run, "suspend", {**report, **suspension.details})
+
+    def _hold_log(self, run: Run, room: int) -> bool:
+        """Keep a log for the batch of its result. Returns false if it exceeds ``room`` bytes, or if a part has left."""
+        with self._lock:
+            if (log := self._logs.get(run)) is None:
+                return room >= 0
+            # A log without a flush time is being sent.
+            return not log.offset and len(log.data) <= room and self._flush_times.pop(run, None) is not None
 
     def _note_done(self, runs: list[Run]) -> None:
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
@@ -250,10 +257,16 @@ class Reports:
             self._note_done([run for run, _ in batch])
             recorded: set[int] = set()
             if not self._is_lost():
-                body = {"results": [_result(run, done) for run, done in batch]}
+                with self._lock:
+                    logs = {run: encoded(bytes(self._logs[run].data), "log") for run, _ in batch if run in self._logs}
+                body = {"results": [{**_result(run, done), **logs.get(run, {})} for run, done in batch]}
                 with suppress(TenureError):
                     recorded.update(self._link.ask("results", body, timeout=self._link.ttl / 4, once=True)["recorded"])
-            self._on_end([run for run, done in batch if done.fence in recorded])
+            ended = [run for run, done in batch if done.fence in recorded]
+            with self._lock:
+                for run in ended:
+                    self._logs.pop(run, None)
+            self._on_end(ended)
             # Send the remaining results one by one. Unlike a batch, a single report is repeated at the next node if the
             # worker moves, and its response gives the reason for a refusal.
             for run, done in batch:
@@ -387,7 +400,7 @@ def _failure(run: Run, failed: Failed) -> dict[str, Any]:
 #: Maximum number of concurrent single requests.
 THREADS_MAX = 128
 
-#: Maximum number of concurrent batches, and the size in bytes above which a result is sent alone.
+#: Maximum number of concurrent batches, and the size in bytes of a result and its log above which it is sent alone.
 BATCHES_MAX = 2
 BATCHED_RESULT_MAX = 2048
 

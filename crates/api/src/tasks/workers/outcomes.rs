@@ -61,6 +61,13 @@ pub struct AttemptResult {
     /// The encoding of `output`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_encoding: Option<Encoding>,
+    /// The log of the attempt from its first byte, which saves a request to `log`. The node skips the bytes that it
+    /// already has.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub log: String,
+    /// The encoding of `log`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_encoding: Option<Encoding>,
 }
 
 /// The response to a batch of results.
