@@ -504,6 +504,7 @@ impl Worker {
         if self.prefetch.is_expected() && self.running() >= self.slots_with(self.lent) as usize {
             self.prefetch.queue(now, fence);
         }
+        self.prefetch.on_attempt(now);
         self.start(grant, options, allocation, deadline, effects);
     }
 

@@ -6,6 +6,10 @@
 //! so that the next attempt is ready when a slot becomes free. This number is the *size* of the prefetch: the pace,
 //! rounded down to a power of two.
 //!
+//! Before it prefetches, a worker spends most of its time waiting for commits, and slow disks would keep its pace too
+//! low for ever. So the first window counts only the time in which the worker has attempts. A whole [`WINDOW`] without
+//! any attempt ends it, because no tasks seem to be queued.
+//!
 //! These attempts stay at the node, which therefore knows that they have not begun. An attempt that gets no slot soon
 //! is *recalled*: it goes back to the master, so that another worker can run it.
 //!
@@ -48,6 +52,9 @@ pub(super) struct Prefetch {
 struct PaceWindow {
     end: Nanos,
     results: u32,
+    /// The time that remains of the first window, while it is suspended because the worker has no attempt. `end` is
+    /// then the end of that wait.
+    suspended: Option<Duration>,
 }
 
 impl Prefetch {
@@ -70,11 +77,23 @@ impl Prefetch {
     pub(super) fn on_result(&mut self, now: Nanos, running: usize, slots: u32) {
         // Prefetching helps only a worker whose slots are all taken, so only such a worker begins to measure its pace.
         if running >= slots as usize && self.counts_from.is_some_and(|from| from <= now) {
-            self.window.get_or_insert(PaceWindow { end: now + WINDOW, results: 0 });
+            self.window.get_or_insert(PaceWindow::new(now));
         }
         if let Some(window) = &mut self.window {
             window.results += 1;
             self.size = self.size.max(window.size(slots));
+            if self.size == 0 && running == 1 {
+                (window.suspended, window.end) = (Some(window.end.since(now)), now + WINDOW);
+            }
+        }
+    }
+
+    /// Continues a suspended window, because an attempt has arrived.
+    pub(super) fn on_attempt(&mut self, now: Nanos) {
+        if let Some(window) = &mut self.window
+            && let Some(left) = window.suspended.take()
+        {
+            window.end = now + left;
         }
     }
 
@@ -89,7 +108,7 @@ impl Prefetch {
         if ended.results <= self.size / 2 {
             self.size = ended.size(slots);
         }
-        self.window = (self.size > 0).then_some(PaceWindow { end: now + WINDOW, results: 0 });
+        self.window = (self.size > 0).then_some(PaceWindow::new(now));
     }
 
     /// Stops prefetching for [`PAUSE`], because the present tasks do not suit it.
@@ -134,6 +153,10 @@ impl Prefetch {
 }
 
 impl PaceWindow {
+    fn new(now: Nanos) -> Self {
+        Self { end: now + WINDOW, results: 0, suspended: None }
+    }
+
     /// Returns the size for this pace. It is zero unless there were at least `PREFETCH_MIN` results, and two per slot.
     fn size(self, slots: u32) -> u32 {
         let is_fast = self.results >= PREFETCH_MIN.max(slots.saturating_mul(2));
@@ -186,6 +209,28 @@ mod tests {
         assert_eq!(sizes(allowed(), 7, 8, &[500]), [0]);
         assert_eq!(sizes(allowed(), 400, 400, &[500]), [0]);
         assert_eq!(sizes(Prefetch::default(), 8, 8, &[500]), [0]);
+    }
+
+    /// Returns the size after 8 rounds in which 2 slots each run a task, and then wait for the next one.
+    fn size_after_rounds(run_ms: u64, wait_ms: u64) -> u32 {
+        let (mut prefetch, mut now) = (allowed(), Nanos(0));
+        for _ in 0..8 {
+            now = now + Duration::from_millis(wait_ms);
+            prefetch.on_time(now, 2);
+            prefetch.on_attempt(now);
+            now = now + Duration::from_millis(run_ms);
+            prefetch.on_time(now, 2);
+            prefetch.on_result(now, 2, 2);
+            prefetch.on_result(now, 1, 2);
+        }
+        prefetch.size()
+    }
+
+    #[test]
+    fn slow_commits_do_not_hide_that_tasks_are_short() {
+        assert_eq!(size_after_rounds(1, 50), 16);
+        assert_eq!(size_after_rounds(20, 1), 0, "the tasks are long");
+        assert_eq!(size_after_rounds(1, 80), 0, "no tasks are queued");
     }
 
     #[test]
