@@ -193,9 +193,9 @@ impl Tasks {
         let is_replayed = mark == InDoubtMark::Replay && self.successor_of(&record).is_some();
         // The pending undo task of a step is held even if its guarantee is at least once: the workflow may have
         // succeeded in the lost cluster, and then nothing must be undone. This does not apply to an undo task that
-        // sleeps or is paused (`has_standing`), because it has begun already.
+        // sleeps or is paused, because it has begun already.
         let is_due_undo =
-            mark == InDoubtMark::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
+            mark == InDoubtMark::Start && record.options.undoes_step() && !self.workflows.has_suspension_state(id);
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(mark)
     }
 

@@ -164,9 +164,9 @@ impl Tasks {
         // The notes are small facts beside the record, such as a warning, or the output of a cancelled attempt.
         let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
         let is_held = self.in_doubt.is_held(task);
-        // `has_standing` is true if the task sleeps, is paused or is closing.
+        // `has_suspension_state` is true if the task sleeps, is paused or is closing.
         let is_notable =
-            || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
+            || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_suspension_state(task);
         if part == TaskPart::Notable && !is_notable() {
             return None;
         }

@@ -10,8 +10,8 @@
 //! `begin_closing` runs when the task ends. `continue_closing` submits one undo task at a time, and calls `end_closing`
 //! when none is left. After the task's record is removed, `discard_steps` removes the rows in portions.
 //!
-//! The children of a step form a job, which the task *owns*. A task's *standing* says whether it sleeps, is paused or
-//! is closing. Undo tasks have two sources: steps, and the *undo records* that an attempt has stored outside of steps.
+//! The children of a step form a job, which the task *owns*.
+//! Undo tasks have two sources: steps, and the *undo records* that an attempt has stored outside of steps.
 //! While an undo task is unfinished, `undo.task_of(order)` returns it: in the example, the refund of the charge.
 //!
 //! # Failed undo tasks
@@ -43,7 +43,7 @@ impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
     pub(in crate::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
         // The task stops sleeping or pausing.
-        self.workflows.take_standing(id);
+        self.workflows.take_suspension_state(id);
 
         // The task may itself be the undo task of another task's step.
         if has_result {
@@ -73,7 +73,7 @@ impl Tasks {
         // `has_undo_records` covers both sources of undo tasks that have not begun: undo records and steps.
         let needs_undo = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
         if needs_undo || has_leftovers || !jobs.is_empty() {
-            self.workflows.set_standing(id, SuspensionState::Closing);
+            self.workflows.set_suspension_state(id, SuspensionState::Closing);
         }
     }
 
@@ -99,7 +99,7 @@ impl Tasks {
     /// Ends the closing of a task: its record may expire, the tasks that depend on it may start, and its `one_per` key
     /// is free.
     fn end_closing(&mut self, id: TaskId) {
-        self.workflows.take_standing(id);
+        self.workflows.take_suspension_state(id);
         // Updates the counts of the task's job, in which it has counted as stopping.
         self.follow_member(id);
         self.free_record_and_followers(id, self.expiry_of(id).expect("a closing task has ended"));

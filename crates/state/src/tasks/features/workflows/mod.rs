@@ -7,15 +7,15 @@
 //!
 //! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. `put` and
 //! `remove` keep the indexes of the steps up to date. `into_items` writes the rows to a snapshot, and
-//! `restore_workflow` reads them back. The *standing* of a task is its [`SuspensionState`], which says that it sleeps,
-//! is paused or is closing.
+//! `restore_workflow` reads them back. The *suspension state* of a task is its [`SuspensionState`], which says that it
+//! sleeps, is paused or is closing.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `records`, `requests`, `queries` | the rows, what clients send, and the responses |
 //! | `steps`, `tries` | the values and errors of code, and its retries |
 //! | `waits`, `signal_queues`, `first` | sleeps and signals, queued signals, and races |
-//! | `starters`, `undelivered` | signals that start a task, and signals that a task has not received |
+//! | `templates`, `undelivered` | signals that start a task, and signals that a task has not received |
 //! | `withdrawals` | waits that give their signals back |
 //! | `wins` | the races between branches that a worker has decided |
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
@@ -49,7 +49,7 @@ mod restarts;
 mod retired_keys;
 mod serial_runs;
 mod signal_queues;
-mod starters;
+mod signal_with_start;
 mod steps;
 mod suspensions;
 mod tries;
@@ -74,8 +74,8 @@ pub use self::replays::Resumed;
 pub use self::requests::{NewChildren, Remedy, Restart, StepAction, StepPause, StepQuery, Suspension};
 use self::restarts::RoundInput;
 use self::signal_queues::SignalQueues;
-pub use self::starters::SignalWithStart;
-use self::starters::Starter;
+pub use self::signal_with_start::SignalWithStart;
+use self::signal_with_start::TaskTemplate;
 pub use self::undelivered::UndeliveredSignals;
 use super::plans::Moment;
 use crate::digest::{Tag, fingerprint};
@@ -90,13 +90,13 @@ pub(in crate::tasks) struct Workflows {
     steps: Table<Arc<StoredStep>>,
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
-    /// The standing of each task that sleeps, is paused or is closing.
-    standings: Table<SuspensionState>,
+    /// The suspension state of each task that sleeps, is paused or is closing.
+    suspension_states: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
-    /// The *starter* of each task that a signal has started: the definition of a successor. If the task returns its
-    /// result while signals are still queued, the successor starts and receives them (see `starters`).
-    starters: Table<Starter>,
+    /// The *template* of each task that a signal has started: the definition of a successor. If the task returns its
+    /// result while signals are still queued, the successor starts and receives them (see `signal_with_start`).
+    templates: Table<TaskTemplate>,
     /// The current inputs of the job members that have restarted. Each restart begins a *round* of the task, with a new
     /// input (see `restarts`). These rounds are not the counters in `lines`.
     round_inputs: Table<RoundInput>,
@@ -147,8 +147,8 @@ impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(in crate::tasks) fn bytes(&self) -> u64 {
         let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
-        let inputs = self.inbox.rows.bytes() + self.starters.bytes() + self.round_inputs.bytes();
-        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + inputs + keys
+        let inputs = self.inbox.rows.bytes() + self.templates.bytes() + self.round_inputs.bytes();
+        self.steps.bytes() + self.undos.bytes() + self.suspension_states.bytes() + inputs + keys
     }
 
     /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
@@ -157,9 +157,9 @@ impl Workflows {
         [
             self.steps.digest(),
             self.undos.digest(),
-            self.standings.digest(),
+            self.suspension_states.digest(),
             self.inbox.rows.digest(),
-            self.starters.digest(),
+            self.templates.digest(),
             self.round_inputs.digest(),
             self.lines.rounds.digest(),
             self.lines.retired.rows.digest(),
@@ -172,33 +172,36 @@ impl Workflows {
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let steps = self.steps.into_rows().map(|((task, _), step)| WorkflowItem::Step(task, step));
         let undos = self.undos.into_rows().map(|((task, _), undo)| WorkflowItem::Undo(task, undo));
-        let standings = self.standings.into_rows().map(|(task, standing)| WorkflowItem::Standing(task, standing));
+        let suspension_states = self
+            .suspension_states
+            .into_rows()
+            .map(|(task, suspension_state)| WorkflowItem::Standing(task, suspension_state));
         let suspensions = (self.suspensions > 0).then_some(WorkflowItem::Suspensions(self.suspensions));
         let retired = self.lines.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
         let rounds =
             self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
         let signals =
             self.inbox.rows.into_rows().map(|((task, number), signal)| WorkflowItem::Signal(task, number, signal));
-        let starters = self.starters.into_rows().map(|(task, starter)| WorkflowItem::Starter(task, starter));
+        let templates = self.templates.into_rows().map(|(task, template)| WorkflowItem::Starter(task, template));
         let inputs = self.round_inputs.into_rows().map(|(task, input)| WorkflowItem::RoundInput(task, input));
         steps
             .chain(undos)
-            .chain(standings)
+            .chain(suspension_states)
             .chain(suspensions)
             .chain(retired)
             .chain(rounds)
             .chain(signals)
-            .chain(starters)
+            .chain(templates)
             .chain(inputs)
             .map(Item::Workflow)
     }
 
     pub(in crate::tasks) fn is_asleep(&self, task: TaskId) -> bool {
-        self.standings.get(&task).is_some_and(SuspensionState::is_asleep)
+        self.suspension_states.get(&task).is_some_and(SuspensionState::is_asleep)
     }
 
     pub(in crate::tasks) fn is_closing(&self, task: TaskId) -> bool {
-        self.standings.get(&task) == Some(&SuspensionState::Closing)
+        self.suspension_states.get(&task) == Some(&SuspensionState::Closing)
     }
 
     /// Returns true if a task is the failed undo task of a step, or the newest replay of that undo task.
@@ -227,8 +230,8 @@ impl Workflows {
     }
 
     /// Returns true if a task has a [`SuspensionState`]: it sleeps, is paused or is closing.
-    pub(in crate::tasks) fn has_standing(&self, task: TaskId) -> bool {
-        self.standings.contains_key(&task)
+    pub(in crate::tasks) fn has_suspension_state(&self, task: TaskId) -> bool {
+        self.suspension_states.contains_key(&task)
     }
 
     pub(in crate::tasks) fn has_undos(&self, task: TaskId) -> bool {
@@ -242,7 +245,7 @@ impl Workflows {
 
     /// Ends the pause of a task that has got a new attempt.
     pub(in crate::tasks) fn on_grant(&mut self, task: TaskId) {
-        self.take_standing(task);
+        self.take_suspension_state(task);
     }
 
     /// Notes that the record of a task was removed.
@@ -254,11 +257,11 @@ impl Workflows {
         self.forget_inputs(task);
     }
 
-    /// Removes the inputs that are stored outside of a task's record: its starter and the input of its round.
+    /// Removes the inputs that are stored outside of a task's record: its template and the input of its round.
     fn forget_inputs(&mut self, task: TaskId) {
         // The maps are persistent, so even the removal of a missing key would copy nodes. So check first.
-        if self.starters.contains_key(&task) {
-            self.starters.remove(&task);
+        if self.templates.contains_key(&task) {
+            self.templates.remove(&task);
         }
         if self.round_inputs.contains_key(&task) {
             self.round_inputs.remove(&task);
@@ -271,12 +274,12 @@ impl Workflows {
         steps as usize * STEP_BYTES + bytes + self.inbox.bytes_of(task)
     }
 
-    /// Returns [`Self::bytes_of`] plus the size of the task's undo tasks, its starter and the input of its round.
+    /// Returns [`Self::bytes_of`] plus the size of the task's undo tasks, its template and the input of its round.
     pub(in crate::tasks) fn attached_bytes(&self, task: TaskId) -> u64 {
         let undos = self.undos.range((task, 0)..=(task, u32::MAX)).map(|(key, undo)| undo.weight(key));
-        let starter = self.starters.get(&task).map(|starter| starter.weight(&task));
+        let template = self.templates.get(&task).map(|template| template.weight(&task));
         let input = self.round_inputs.get(&task).map(|input| input.weight(&task));
-        self.bytes_of(task) as u64 + undos.chain(starter).chain(input).sum::<u64>()
+        self.bytes_of(task) as u64 + undos.chain(template).chain(input).sum::<u64>()
     }
 
     pub(in crate::tasks) fn has_steps(&self, task: TaskId) -> bool {
@@ -311,7 +314,7 @@ impl Workflows {
 
     /// Returns the names of the steps that end the sleep of a task.
     fn awaited_names(&self, task: TaskId) -> &[Arc<str>] {
-        self.standings.get(&task).map_or(&[], SuspensionState::awaited)
+        self.suspension_states.get(&task).map_or(&[], SuspensionState::awaited)
     }
 
     /// Returns the steps that end the sleep of a task.
@@ -320,7 +323,7 @@ impl Workflows {
     }
 
     fn pause_of(&self, task: TaskId) -> Option<&StepPause> {
-        self.standings.get(&task)?.pause().map(|(_, pause)| pause)
+        self.suspension_states.get(&task)?.pause().map(|(_, pause)| pause)
     }
 
     /// Returns the steps of a task whose names sort after this one. The empty name selects all steps.
@@ -384,20 +387,20 @@ impl Workflows {
         self.put(task, step);
     }
 
-    fn set_standing(&mut self, task: TaskId, standing: SuspensionState) {
-        if standing.pause().is_some() {
+    fn set_suspension_state(&mut self, task: TaskId, suspension_state: SuspensionState) {
+        if suspension_state.pause().is_some() {
             self.paused.insert(task);
         }
-        self.asleep += u64::from(standing.is_asleep());
-        self.standings.insert(&task, standing);
+        self.asleep += u64::from(suspension_state.is_asleep());
+        self.suspension_states.insert(&task, suspension_state);
     }
 
-    /// Removes the standing of a task, so that it neither sleeps nor is paused or closing.
-    fn take_standing(&mut self, task: TaskId) -> Option<SuspensionState> {
+    /// Removes the suspension state of a task, so that it neither sleeps nor is paused or closing.
+    fn take_suspension_state(&mut self, task: TaskId) -> Option<SuspensionState> {
         // The `?` returns early, because even the removal of a missing key would copy nodes of the persistent map.
-        self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
+        self.asleep -= u64::from(self.suspension_states.get(&task)?.is_asleep());
         self.paused.remove(&task);
-        self.standings.remove(&task)
+        self.suspension_states.remove(&task)
     }
 }
 
@@ -405,8 +408,8 @@ impl Tasks {
     /// Adds a row from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
     ///
     /// Steps and signals are removed later than their task, so they only need a task id that was once given out
-    /// (`last_id`). Starters, inputs, undo tasks and standings need a task that still has a record, and thus a `stage`.
-    /// The indexes `undelivered` and `discarded` are rebuilt along the way.
+    /// (`last_id`). Templates, inputs, undo tasks and suspension states need a task that still has a record, and thus a
+    /// `stage`. The indexes `undelivered` and `discarded` are rebuilt along the way.
     pub(in crate::tasks) fn restore_workflow(&mut self, item: WorkflowItem) -> bool {
         match item {
             WorkflowItem::Step(task, step) => {
@@ -435,9 +438,9 @@ impl Tasks {
                 self.workflows.undelivered.extend(is_undelivered.then_some(task));
                 is_valid
             }
-            WorkflowItem::Starter(task, starter) => {
-                let is_valid = self.stage(task).is_some() && starter.is_valid();
-                is_valid && self.workflows.starters.insert(&task, starter).is_none()
+            WorkflowItem::Starter(task, template) => {
+                let is_valid = self.stage(task).is_some() && template.is_valid();
+                is_valid && self.workflows.templates.insert(&task, template).is_none()
             }
             WorkflowItem::RoundInput(task, input) => {
                 self.stage(task).is_some() && self.workflows.round_inputs.insert(&task, input).is_none()
@@ -449,7 +452,7 @@ impl Tasks {
                 let is_valid = self.stage(task).is_some() && super::undo::check(&undo.by).is_ok();
                 is_valid && self.workflows.undos.insert(&(task, number), undo).is_none()
             }
-            WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
+            WorkflowItem::Standing(task, suspension_state) => self.restore_suspension_state(task, suspension_state),
             WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
             WorkflowItem::Round(line, place, round) => {
                 line <= self.records.last_id() && self.put_round(line, place, round)
@@ -465,16 +468,16 @@ impl Tasks {
         self.stage(task) == Some(TaskStage::Done)
     }
 
-    /// Adds the standing of a task from a snapshot image. Returns false unless it agrees with the task's state.
-    fn restore_standing(&mut self, task: TaskId, standing: SuspensionState) -> bool {
-        let is_valid = !self.workflows.has_standing(task)
-            && match &standing {
+    /// Adds the suspension state of a task from a snapshot image. Returns false unless it agrees with the task's state.
+    fn restore_suspension_state(&mut self, task: TaskId, suspension_state: SuspensionState) -> bool {
+        let is_valid = !self.workflows.has_suspension_state(task)
+            && match &suspension_state {
                 SuspensionState::Asleep(_) | SuspensionState::AsleepAny(_) => {
                     let is_open =
                         |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
                     // None of the awaited steps may be ready, or the task would be awake. A sleeping task also has no
                     // stopping attempt, and is among the `returned` tasks, which wait for a further attempt.
-                    let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
+                    let waits = suspension_state.is_asleep() && suspension_state.awaited().iter().all(is_open);
                     waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }
                 // A halted task is paused until a client resumes it. Other paused tasks try again automatically.
@@ -484,7 +487,7 @@ impl Tasks {
                 SuspensionState::Closing => self.stage(task).is_some_and(TaskStage::is_final),
             };
         if is_valid {
-            self.workflows.set_standing(task, standing);
+            self.workflows.set_suspension_state(task, suspension_state);
             self.settle(task);
         }
         is_valid

@@ -179,9 +179,8 @@ impl Tasks {
         details.is_closing = self.workflows.is_closing(details.task);
         details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
         // A *halted* task is paused until a client resumes it. Other paused tasks are tried again automatically.
-        // `standings` has the state of each task that sleeps, is paused or is closing.
         details.needs_resume =
-            matches!(self.workflows.standings.get(&details.task), Some(SuspensionState::Halted { .. }));
+            matches!(self.workflows.suspension_states.get(&details.task), Some(SuspensionState::Halted { .. }));
     }
 
     pub(crate) fn count_steps(&self, task: TaskId) -> u32 {
@@ -202,7 +201,7 @@ impl Tasks {
     pub(crate) fn paused_tasks(&self, prefix: &str) -> (Vec<PausedTasks>, bool) {
         let mut by_kind = BTreeMap::new();
         for &example in self.workflows.paused.iter().take(VISITED_MAX) {
-            if let Some((kind, pause)) = self.workflows.standings[&example].pause()
+            if let Some((kind, pause)) = self.workflows.suspension_states[&example].pause()
                 && kind.starts_with(prefix)
             {
                 let first = || PausedTasks { kind: kind.to_owned(), tasks: 0, example, pause: pause.clone() };

@@ -35,7 +35,7 @@ use super::child_keys::ChildKeyHash;
 use super::restarts::RoundInput;
 use super::retired_keys::RetiredKey;
 use super::signal_queues::QueuedSignal;
-use super::starters::Starter;
+use super::signal_with_start::TaskTemplate;
 use crate::bounds::PLAN_BYTES;
 use crate::digest::Tag;
 use crate::numbered::{Numbered as _, numbered};
@@ -245,7 +245,7 @@ pub struct UndoneStep {
     pub name: String,
 }
 
-/// The state of a task that has no live attempt because of its steps. Fields and methods call this its standing.
+/// The state of a task that has no live attempt because of its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SuspensionState {
     /// It is pending until the step with this name is ready.
@@ -278,7 +278,7 @@ pub(crate) enum WorkflowItem {
     /// A signal in the queue of a task, with its number there.
     Signal(TaskId, u64, QueuedSignal),
     /// The definition from which signal-with-start submits the next task if this one leaves signals in its queue.
-    Starter(TaskId, Starter),
+    Starter(TaskId, TaskTemplate),
     /// The input and the headers with which a task has restarted itself (continue-as-new).
     RoundInput(TaskId, RoundInput),
 }

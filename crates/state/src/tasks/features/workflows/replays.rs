@@ -193,7 +193,7 @@ impl Tasks {
         let TaskFacts { undoes_step, undone_step, is_patient, .. } = old_options.facts;
         options.facts = TaskFacts { replayed_schedule, undoes_step, undone_step, is_patient, ..options.facts };
         // If a signal-with-start has started the original, the replay gets the definition of the next task to start.
-        self.pass_starter(original, id);
+        self.pass_template(original, id);
         // If the original is a job's member that has restarted with a new input, its retry continues with that input.
         self.pass_round_input(original, id);
         self.pass_steps(original, id, options)
@@ -272,8 +272,8 @@ impl Tasks {
         options
     }
 
-    /// Lets a replay skip the inherited steps that follow a repeated one, whose new outcome may lead the code past them.
-    /// The earlier steps stay required, so that a renamed step does not run a second time (W29).
+    /// Lets a replay skip the inherited steps that follow a repeated one, whose new outcome may lead the code past
+    /// them. The earlier steps stay required, so that a renamed step does not run a second time (W29).
     fn waive_steps_after_repeated(&self, original: TaskId, inherited: &mut [StoredStep]) {
         let ended = inherited.iter().filter(|it| it.record.outcome.is_some());
         let ended_names = BTreeSet::from_iter(ended.map(|it| it.record.name.as_str()));

@@ -14,8 +14,8 @@
 //!   It is tried again later. With `Suspension::Hold`, it is halted instead: it waits until a client resumes it.
 //! * The task *restarts*, to begin again with new steps (`restart`).
 //!
-//! While a task sleeps or is paused, it has a `SuspensionState`. `set_standing` stores this record, and `take_standing`
-//! removes it.
+//! While a task sleeps or is paused, it has a `SuspensionState`. `set_suspension_state` stores this record, and
+//! `take_suspension_state` removes it.
 //!
 //! A parameter called `step` is the context in which the command is applied, whereas `name` and `pause.step` name steps
 //! of the workflow.
@@ -85,7 +85,7 @@ impl Tasks {
         // Any of the awaited steps wakes the task. Its position matters only for the deliberate bug.
         if index.is_some_and(|index| index == 0 || !is_on(Bug::WakesOnlyForFirst)) {
             // Remove the record of the sleep. `settle` then queues the task, unless something else holds it back.
-            self.workflows.take_standing(id);
+            self.workflows.take_suspension_state(id);
             step.changes.extend(self.settle(id));
         }
     }
@@ -111,12 +111,12 @@ impl Tasks {
 
         // Record the sleep. This keeps the task from starting until `wake` removes the record, so no delay is needed.
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
-        let standing = if let [name] = &*names {
+        let suspension_state = if let [name] = &*names {
             SuspensionState::Asleep(name.clone())
         } else {
             SuspensionState::AsleepAny(names)
         };
-        self.workflows.set_standing(id, standing);
+        self.workflows.set_suspension_state(id, suspension_state);
         now
     }
 
@@ -134,13 +134,13 @@ impl Tasks {
         }
 
         let (kind, pause) = (self.records[&id].record().spec().kind.as_str().into(), Arc::new(pause));
-        let (standing, duration) = if is_halted {
+        let (suspension_state, duration) = if is_halted {
             (SuspensionState::Halted { kind, pause }, MAX_WAIT)
         } else {
             let duration = self.duration_of_pause(attempt, &pause);
             (SuspensionState::Paused { kind, pause }, duration)
         };
-        self.workflows.set_standing(id, standing);
+        self.workflows.set_suspension_state(id, suspension_state);
         self.note_pause(id);
         timeout.min(now + duration)
     }

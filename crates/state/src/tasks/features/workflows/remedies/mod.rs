@@ -75,8 +75,7 @@ impl State {
 impl Tasks {
     /// Lets a paused task run immediately, or as soon as its last attempt is undone.
     pub(super) fn end_pause(&mut self, id: TaskId, step: &mut Step<'_>) {
-        // The "standing" is the record which says that the task is paused.
-        self.workflows.take_standing(id);
+        self.workflows.take_suspension_state(id);
         let not_before = self.records[&id].record().not_before();
         // `NEVER` means that the task still waits, here for the undo tasks of its last attempt.
         if not_before == ClusterTime::NEVER {

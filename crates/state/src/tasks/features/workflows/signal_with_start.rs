@@ -2,8 +2,8 @@
 //! `docs/internals/rules.md`).
 //!
 //! Suppose that a task with the key `digest-ada` collects events and mails them, and that an event arrives while it
-//! sends the mail. That event must not be lost. So the task has a **starter**: the task definition from the last
-//! request. If the task returns its result while signals are queued, the state starts the next task from the starter,
+//! sends the mail. That event must not be lost. So the task has a **template**: the task definition from the last
+//! request. If the task returns its result while signals are queued, the state starts the next task from the template,
 //! and moves the signals there.
 //!
 //! All tasks of `digest-ada` must be found by that key. But if the key were their idempotency key (`spec.once_key`),
@@ -66,13 +66,14 @@ pub struct SignalWithStart {
     pub value: Bytes,
 }
 
-/// The definition of the task to start if the task that has this starter, its *owner*, finishes with queued signals.
+/// The definition of the task to start if the task that has this template, its *owner*, finishes with queued signals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Starter {
+#[serde(rename = "Starter")]
+pub(crate) struct TaskTemplate {
     next: Arc<TaskDefinition>,
     /// A signal queue has a counter, `next_number`, that grows whenever a signal arrives or is taken. This is its value
     /// when the state started the owner, so a greater value shows that either has happened since. It is zero, which
-    /// skips that check, if a later request has replaced the starter, or if the owner is a replay.
+    /// skips that check, if a later request has replaced the template, or if the owner is a replay.
     first_number: u64,
 }
 
@@ -99,7 +100,7 @@ impl State {
         let (SignalWithStart { name, id, value, .. }, key) = (request, check_startable(&request.task)?);
         let signal = QueuedSignal::new(name, id, value, self.time)?;
         // `lifted` moves the tenant and the trace from the task's labels into its options.
-        let starter = Starter::new(request.task.clone().lifted());
+        let template = TaskTemplate::new(request.task.clone().lifted());
 
         // Find the newest task of the key.
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
@@ -123,7 +124,7 @@ impl State {
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
                 return self
                     .tasks
-                    .send_with_starter(TargetStep { task, name, allowance }, request, starter, step)
+                    .send_with_template(TargetStep { task, name, allowance }, request, template, step)
                     .map(|()| existing_task_answer);
             }
         }
@@ -135,9 +136,9 @@ impl State {
         let allowance =
             Allowance { ceilings, ..Allowance::new(self.quota, self.bytes(), self.share_of_tasks(), &self.pauses) };
         let previous = newest.map(|(task, _)| task);
-        self.tasks.check_start(&starter, previous, &signal, allowance)?;
+        self.tasks.check_start(&template, previous, &signal, allowance)?;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let task = self.tasks.start(starter, previous, Some(signal), step);
+        let task = self.tasks.start(template, previous, Some(signal), step);
         Ok(Answer::Submitted(vec![Submitted { task, fresh: true }]))
     }
 }
@@ -145,38 +146,39 @@ impl State {
 impl Tasks {
     /// Starts the next task of a key, if this one has just returned its result and has signals for it.
     pub(in crate::tasks) fn pass_on_signals(&mut self, done: TaskId, step: &mut Step<'_>) {
-        let (workflows, starter) = (&self.workflows, self.workflows.starters.get(&done).cloned());
-        let needs_next_task = |starter: &Starter| {
+        let (workflows, template) = (&self.workflows, self.workflows.templates.get(&done).cloned());
+        let needs_next_task = |template: &TaskTemplate| {
             // If another task of the key is unfinished, no further one may start.
             let has_rival = self.rival_of(done).is_some();
             // Without this check, a task that never takes its signals would be started again forever.
-            let has_queue_changed = || workflows.inbox.next_number(done) > starter.first_number;
+            let has_queue_changed = || workflows.inbox.next_number(done) > template.first_number;
             workflows.inbox.queued(done) > 0 && has_queue_changed() && !has_rival
         };
-        if let Some(starter) = starter.filter(|starter| needs_next_task(starter) && !is_on(Bug::EndDropsSignals)) {
-            self.start(starter, Some(done), None, step);
+        if let Some(template) = template.filter(|template| needs_next_task(template) && !is_on(Bug::EndDropsSignals)) {
+            self.start(template, Some(done), None, step);
         }
-        // Remove the starter of the done task, and report the task if it is left with signals that it has not received.
+        // Remove the template of the done task, and report the task if it is left with signals that it has not
+        // received.
         self.workflows.forget_inputs(done);
         self.review_undelivered(done);
     }
 
     /// Returns the *rival* of an ended task: the unfinished task that has its key without being its replay, provided
-    /// that one of the two has a starter. For example, a task has failed, and a later signal has started a new one. The
-    /// failed task cannot be replayed meanwhile, because the key would then have two unfinished tasks.
+    /// that one of the two has a template. For example, a task has failed, and a later signal has started a new one.
+    /// The failed task cannot be replayed meanwhile, because the key would then have two unfinished tasks.
     pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
-        // If no task has a starter, the lookup is skipped.
-        let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
+        // If no task has a template, the lookup is skipped.
+        let templates = Some(&self.workflows.templates).filter(|templates| !templates.is_empty())?;
         let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
         // `on_from` yields the ended task and its replays.
         let is_rival = self.is_unfinished(newest) && self.lineages.on_from(ended).all(|task| task != newest);
-        (is_rival && (starters.contains_key(&ended) || starters.contains_key(&newest))).then_some(newest)
+        (is_rival && (templates.contains_key(&ended) || templates.contains_key(&newest))).then_some(newest)
     }
 
     /// Returns the unfinished task that a signal has started for this key. A submission with the key gets this task.
     pub(in crate::tasks) fn started_with_key(&self, key: &str) -> Option<TaskId> {
-        let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
-        self.newest_with_key(key).filter(|task| starters.contains_key(task) && self.is_unfinished(*task))
+        let templates = Some(&self.workflows.templates).filter(|templates| !templates.is_empty())?;
+        self.newest_with_key(key).filter(|task| templates.contains_key(task) && self.is_unfinished(*task))
     }
 
     /// Returns the newest task of this key, if a signal has started it.
@@ -197,16 +199,16 @@ impl Tasks {
         let record = self.records[&dead].record();
         let key = record.key_of_work()?;
         let newest = self.newest_with_key(key).filter(|task| *task != dead)?;
-        let has_starter = [dead, newest].iter().any(|task| self.workflows.starters.contains_key(task));
-        // A done task has lost its starter, so `last_started` covers that case.
-        let is_started = has_starter || self.last_started(key).is_some();
+        let has_template = [dead, newest].iter().any(|task| self.workflows.templates.contains_key(task));
+        // A done task has lost its template, so `last_started` covers that case.
+        let is_started = has_template || self.last_started(key).is_some();
         (is_started && self.is_of_kind(newest, &record.spec().kind)).then_some(newest)
     }
 
-    /// Gives a replay the starter of its original.
-    pub(super) fn pass_starter(&mut self, from: TaskId, to: TaskId) {
-        if let Some(starter) = self.workflows.starters.get(&from).cloned() {
-            self.workflows.starters.insert(&to, Starter { first_number: 0, ..starter });
+    /// Gives a replay the template of its original.
+    pub(super) fn pass_template(&mut self, from: TaskId, to: TaskId) {
+        if let Some(template) = self.workflows.templates.get(&from).cloned() {
+            self.workflows.templates.insert(&to, TaskTemplate { first_number: 0, ..template });
         }
     }
 
@@ -214,25 +216,25 @@ impl Tasks {
         self.stage(task).is_some_and(|stage| !stage.is_final())
     }
 
-    /// Queues the signal in an unfinished task, and replaces that task's starter.
-    fn send_with_starter(
+    /// Queues the signal in an unfinished task, and replaces that task's template.
+    fn send_with_template(
         &mut self,
         target: TargetStep<'_>,
         request: &SignalWithStart,
-        starter: Starter,
+        template: TaskTemplate,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
-        let old_bytes = self.workflows.starters.get(&target.task).map_or(0, |old| old.weight(&target.task));
-        target.check_room(starter.weight(&target.task).saturating_sub(old_bytes) as usize)?;
+        let old_bytes = self.workflows.templates.get(&target.task).map_or(0, |old| old.weight(&target.task));
+        target.check_room(template.weight(&target.task).saturating_sub(old_bytes) as usize)?;
         self.send(target, &request.id, &request.value, step)?;
-        self.workflows.starters.insert(&target.task, starter);
+        self.workflows.templates.insert(&target.task, template);
         Ok(())
     }
 
     /// Refuses a task that a submission could not record, or whose signals would exceed a limit or the quota.
     fn check_start(
         &self,
-        starter: &Starter,
+        template: &TaskTemplate,
         previous: Option<TaskId>,
         signal: &QueuedSignal,
         allowance: Allowance<'_>,
@@ -242,30 +244,30 @@ impl Tasks {
             previous.filter(|task| self.is_done(*task)).map_or(0, |task| self.workflows.inbox.queued(task));
         require((moved_signals as usize) < MAX_QUEUED_SIGNALS, RefusalCode::MANY_SIGNALS, 0)?;
 
-        // Check the task like an ordinary submission, with the room that its starter and the signal leave.
-        let task = TaskDefinition { spec: starter.spec_without_key(), ..TaskDefinition::clone(&starter.next) };
-        let added_bytes = starter.weight(&TaskId(0)) + signal.size() as u64;
+        // Check the task like an ordinary submission, with the room that its template and the signal leave.
+        let task = TaskDefinition { spec: template.spec_without_key(), ..TaskDefinition::clone(&template.next) };
+        let added_bytes = template.weight(&TaskId(0)) + signal.size() as u64;
         let room = allowance.quota.left(allowance.taken).checked_sub(added_bytes).ok_or_else(full)?;
         // First the quota of the task's prefix, and then pauses, the cluster's quota and the share of tasks.
         self.check_ceiling(&task, allowance.ceilings)?;
         self.check_one(task, allowance.pauses, room, allowance.share.with(added_bytes))
     }
 
-    /// Records the task of a starter, with the signals that a done predecessor has left.
+    /// Records the task of a template, with the signals that a done predecessor has left.
     fn start(
         &mut self,
-        starter: Starter,
+        template: TaskTemplate,
         previous: Option<TaskId>,
         signal: Option<QueuedSignal>,
         step: &mut Step<'_>,
     ) -> TaskId {
-        let TaskDefinition { spec, plan, options } = &*starter.next;
+        let TaskDefinition { spec, plan, options } = &*template.next;
         // The new task is its own origin: that fact has the id that `create` is about to assign, and the key. So the
         // task can be found by the key, although it has no idempotency key.
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
         let mut options = options.clone();
         options.facts.origin = Some(Box::new(origin));
-        let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);
+        let id = self.create(&template.spec_without_key(), Some(plan), options.into(), step);
         // A done predecessor hands over its queued signals. Any other keeps them, and passes on only the ids by which
         // duplicates are recognised.
         match previous.map(|task| (task, self.stage(task))) {
@@ -278,12 +280,12 @@ impl Tasks {
         }
         signal.into_iter().for_each(|signal| self.workflows.inbox.push(id, signal));
         let first_number = self.workflows.inbox.next_number(id);
-        self.workflows.starters.insert(&id, Starter { first_number, ..starter });
+        self.workflows.templates.insert(&id, TaskTemplate { first_number, ..template });
         id
     }
 }
 
-impl Starter {
+impl TaskTemplate {
     /// Keeps only the options that describe the work, and the trace, because the task outlives the session and the
     /// attempt that have sent the request.
     fn new(mut next: TaskDefinition) -> Self {
@@ -301,11 +303,11 @@ impl Starter {
     }
 }
 
-impl Row for Starter {
+impl Row for TaskTemplate {
     type Key = TaskId;
     const TAG: Tag = Tag::Starter;
 
-    /// A starter uses as much quota as its task, so the state can start that task without checking the quota.
+    /// A template uses as much quota as its task, so the state can start that task without checking the quota.
     fn weight(&self, _: &TaskId) -> u64 {
         // An undo record also stores a task for later, so the same formula applies.
         undo::weight(&self.next)
