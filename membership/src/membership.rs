@@ -38,7 +38,7 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 /// use tenure_membership::{Config, Membership, ViewEvent};
 /// use tenure_protocol::{Incarnation, NodeId};
 ///
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), membership::StartError> {
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tenure_membership::StartError> {
 /// let link = "127.0.0.1:7400".parse().expect("an address");
 /// let (first, _) = Membership::start(Config::loopback(NodeId(1), Incarnation(1), "photos", link))?;
 /// let config = Config::loopback(NodeId(2), Incarnation(1), "photos", link);

@@ -566,7 +566,7 @@ impl State {
         self.tasks.expire_retired_keys(time);
         // A child that replaces an undone child needs a new key. For that, the state counts how often the child's steps
         // were undone, in *rounds*. Drop the counts that are not needed any more.
-        self.tasks.discard_rounds();
+        self.tasks.discard_generations();
 
         // Forget old idempotency keys and old records about joins, and retry the schedules that could not continue.
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.counters.forget_one(time)).for_each(drop);

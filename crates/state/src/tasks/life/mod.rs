@@ -177,9 +177,9 @@ impl Tasks {
 
     /// Adds a new or restored record, before any feature knows it. Returns false if its idempotency key was taken.
     pub(super) fn enter(&mut self, record: Record) -> bool {
-        // If the task is a replay, `join_line` lists it among the replays of the original task, and `add_alias` lets
+        // If the task is a replay, `join_lineage` lists it among the replays of the original task, and `add_alias` lets
         // clients find it by the original's idempotency key.
-        self.join_line(&record);
+        self.join_lineage(&record);
         self.lineages.add_alias(&record);
         // Update the index of failed hook tasks, and keep the uploads that the task uses from being removed.
         self.dead_hooks.note(&record);

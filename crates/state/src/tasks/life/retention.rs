@@ -149,7 +149,7 @@ impl Tasks {
 
         // A workflow and its replays form a *line*, with shared data about the idempotency keys of their children. This
         // task stops being one of the users of that data.
-        self.leave_line(&record);
+        self.leave_lineage(&record);
         // If this was a failed undo task, the record of the task whose step it undoes may expire.
         self.review_undone(self.workflows.failed_to_undo(id));
         Some(record)

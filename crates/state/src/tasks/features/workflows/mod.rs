@@ -5,17 +5,24 @@
 //! attempt, and the task **sleeps** until a log entry ends the wait. A task that has finished is **closing** until its
 //! children have stopped and its steps are undone.
 //!
-//! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. `put` and
-//! `remove` keep the indexes of the steps up to date. `into_items` writes the rows to a snapshot, and
-//! `restore_workflow` reads them back. The *suspension state* of a task is its [`SuspensionState`], which says that it
-//! sleeps, is paused or is closing.
+//! Work can continue in three further ways:
+//!
+//! * A **restart** keeps the task, but drops its steps and begins a new *round*, as in continue-as-new.
+//! * A **replay** is a new task that takes over the steps of one that has ended. The first task and its replays form a
+//!   *lineage*, and send the same idempotency keys, so the card is not charged twice. If the charge was refunded, its
+//!   key moves on to the next *generation*, so that the card is charged again.
+//! * **Signal-with-start** starts the next task from a stored *template*, if the last one leaves signals unread.
+//!
+//! This file has the tables and their indexes. `put` and `remove` keep the indexes of the steps up to date.
+//! `into_items` writes the rows of the tables to a snapshot, and `restore_workflow` reads them back. The other modules
+//! have the behaviour; begin with `steps` and `waits`.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `records`, `requests`, `queries` | the rows, what clients send, and the responses |
 //! | `steps`, `tries` | the values and errors of code, and its retries |
 //! | `waits`, `signal_queues`, `first` | sleeps and signals, queued signals, and races |
-//! | `templates`, `undelivered` | signals that start a task, and signals that a task has not received |
+//! | `signal_with_start`, `undelivered` | signals that start a task, and signals that a task has not received |
 //! | `withdrawals` | waits that give their signals back |
 //! | `wins` | the races between branches that a worker has decided |
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
@@ -64,7 +71,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 pub use self::child_keys::ChildKey;
-use self::child_keys::LineageRounds;
+use self::child_keys::Lineages;
 pub use self::order::{NewSteps, StepCursor};
 pub use self::queries::{PausedTasks, StepPage};
 pub(crate) use self::records::WorkflowItem;
@@ -94,11 +101,9 @@ pub(in crate::tasks) struct Workflows {
     suspension_states: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
-    /// The *template* of each task that a signal has started: the definition of a successor. If the task returns its
-    /// result while signals are still queued, the successor starts and receives them (see `signal_with_start`).
+    /// For each task of signal-with-start, the definition of the next one (see `signal_with_start`).
     templates: Table<TaskTemplate>,
-    /// The current inputs of the job members that have restarted. Each restart begins a *round* of the task, with a new
-    /// input (see `restarts`). These rounds are not the counters in `lines`.
+    /// The current inputs of the job members that have restarted (see `restarts`).
     round_inputs: Table<RoundInput>,
     /// The tasks that are done, and have signals that they have not received.
     undelivered: OrdSet<TaskId>,
@@ -120,18 +125,8 @@ pub(in crate::tasks) struct Workflows {
     suspensions: u64,
     /// The removed tasks whose steps or queued signals have yet to be removed.
     discarded: OrdSet<TaskId>,
-    /// The data that gives work a new idempotency key after it was undone. Suppose that a workflow charges a card,
-    /// fails, and refunds the charge. Its replay must charge again, so it must not reuse the old key.
-    ///
-    /// A workflow without a parent and its replays form a *line*. There are two tables, which this file only counts,
-    /// saves and restores:
-    ///
-    /// * `rounds` counts, for each line, how often each child was undone. The count is part of the child's key, so the
-    ///   next charge gets a new key. A child is identified by its *place*, a hash that includes its step and its input
-    ///   (see `child_keys`).
-    /// * `retired` has the idempotency keys of workflows whose work was undone. A new task with such a key joins the
-    ///   old line, even after its records have expired (see `retired_keys`).
-    lines: LineageRounds,
+    /// The counters that give undone work new idempotency keys (see `child_keys` and `retired_keys`).
+    lineages: Lineages,
 }
 
 /// The number of the steps of one task, and the size of their outcomes in bytes.
@@ -146,7 +141,7 @@ struct Size {
 impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(in crate::tasks) fn bytes(&self) -> u64 {
-        let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
+        let keys = self.lineages.generations.bytes() + self.lineages.retired.rows.bytes();
         let inputs = self.inbox.rows.bytes() + self.templates.bytes() + self.round_inputs.bytes();
         self.steps.bytes() + self.undos.bytes() + self.suspension_states.bytes() + inputs + keys
     }
@@ -161,8 +156,8 @@ impl Workflows {
             self.inbox.rows.digest(),
             self.templates.digest(),
             self.round_inputs.digest(),
-            self.lines.rounds.digest(),
-            self.lines.retired.rows.digest(),
+            self.lineages.generations.digest(),
+            self.lineages.retired.rows.digest(),
         ]
         .into_iter()
         .fold(suspensions, u64::wrapping_add)
@@ -177,9 +172,12 @@ impl Workflows {
             .into_rows()
             .map(|(task, suspension_state)| WorkflowItem::Standing(task, suspension_state));
         let suspensions = (self.suspensions > 0).then_some(WorkflowItem::Suspensions(self.suspensions));
-        let retired = self.lines.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
-        let rounds =
-            self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
+        let retired = self.lineages.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
+        let generations = self
+            .lineages
+            .generations
+            .into_rows()
+            .map(|((lineage, call), next)| WorkflowItem::Round(lineage, call, next.0));
         let signals =
             self.inbox.rows.into_rows().map(|((task, number), signal)| WorkflowItem::Signal(task, number, signal));
         let templates = self.templates.into_rows().map(|(task, template)| WorkflowItem::Starter(task, template));
@@ -189,7 +187,7 @@ impl Workflows {
             .chain(suspension_states)
             .chain(suspensions)
             .chain(retired)
-            .chain(rounds)
+            .chain(generations)
             .chain(signals)
             .chain(templates)
             .chain(inputs)
@@ -453,9 +451,9 @@ impl Tasks {
                 is_valid && self.workflows.undos.insert(&(task, number), undo).is_none()
             }
             WorkflowItem::Standing(task, suspension_state) => self.restore_suspension_state(task, suspension_state),
-            WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
-            WorkflowItem::Round(line, place, round) => {
-                line <= self.records.last_id() && self.put_round(line, place, round)
+            WorkflowItem::RetiredKey(key, retired) => self.workflows.lineages.retired.put(key, retired),
+            WorkflowItem::Round(lineage, call, generation) => {
+                lineage <= self.records.last_id() && self.put_generation(lineage, call, generation)
             }
             WorkflowItem::Suspensions(count) => {
                 let had_no_count = std::mem::replace(&mut self.workflows.suspensions, count) == 0;

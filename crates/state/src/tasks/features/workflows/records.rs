@@ -270,8 +270,8 @@ pub(crate) enum WorkflowItem {
     Standing(TaskId, SuspensionState),
     /// The number of attempts that were suspended since the cluster was created.
     Suspensions(u64),
-    /// A counter that is part of a child's idempotency key. It grows when the child's work is undone, so that a replay
-    /// repeats that work under a new key.
+    /// The generation of a call in a lineage, which is part of a child's idempotency key. It grows when the child's
+    /// work is undone, so that a replay repeats that work under a new key.
     Round(TaskId, ChildKeyHash, u32),
     /// An idempotency key under which work was undone. These come before the `Round` items.
     RetiredKey(ChildKeyHash, RetiredKey),

@@ -5,23 +5,24 @@
 //! longer, and would ignore a new charge with the key of the refunded one.
 //!
 //! So the second task of `order-7` needs new step keys for the work that was undone, and the old ones for any work that
-//! still stands. Step keys therefore include a *round*, a counter that grows each time the work is undone. The first
-//! task charges in round 0, and the second one in round 1.
+//! still stands. Step keys therefore include a *generation*, a counter that grows each time the work is undone. The
+//! first task charges in generation 0, and the second one in generation 1.
 //!
-//! The rounds belong to a [*line*](super::child_keys): the first task with a key, together with the later tasks that
-//! continue its work, such as its replays. A line is identified by the id of its first task. Normally, a line is
-//! forgotten with the record of its last task. To prevent that, the state **retires** the key `order-7`:
+//! The generations belong to a [*lineage*](super::child_keys): the first task with a key, together with the later tasks
+//! that continue its work, such as its replays. A lineage is identified by the id of its first task. Normally, a
+//! lineage is forgotten with the record of its last task. To prevent that, the state **retires** the key `order-7`:
 //!
-//! 1. `retire_once_key` stores the key with its line and its next round, in the table `workflows.lines.retired`.
-//! 2. `renew_keys` finds the key when it is submitted again, and gives that line and round to the new task.
+//! 1. `retire_once_key` stores the key with its lineage and its next generation, in the table
+//!    `workflows.lineages.retired`.
+//! 2. `renew_keys` finds the key when it is submitted again, and gives that lineage and generation to the new task.
 //! 3. `expire_retired_keys` forgets the key in the end.
 //!
 //! In the code, `once_key` is a task's idempotency key, and the table stores only its hash (`ChildKeyHash`).
 //!
 //! # Invariants
 //!
-//! * A key stays retired while its line has a record, and for [`RETIRED_KEY_KEEP`] after the last one has expired.
-//! * The rounds of its line stay as long as the key.
+//! * A key stays retired while its lineage has a record, and for [`RETIRED_KEY_KEEP`] after the last one has expired.
+//! * The generations of its lineage stay as long as the key.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
@@ -44,23 +45,25 @@ use crate::{PackedOptions, TaskSpec, TaskStage};
 pub(super) struct RetiredKeys {
     pub(super) rows: Table<RetiredKey>,
     expiries: OrdSet<(ClusterTime, ChildKeyHash)>,
-    /// The lines that these keys belong to.
-    lines: OrdSet<TaskId>,
+    /// The lineages that these keys belong to.
+    lineages: OrdSet<TaskId>,
 }
 
 /// An idempotency key whose task, or a descendant of that task, had its steps undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetiredKey {
-    line: TaskId,
+    #[serde(rename = "line")]
+    lineage: TaskId,
     /// The [`key_round`](crate::TaskFacts::key_round) of the next task with the key.
-    round: u32,
-    /// The time at which the key is forgotten, unless its line still has a record.
+    #[serde(rename = "round")]
+    generation: u32,
+    /// The time at which the key is forgotten, unless its lineage still has a record.
     until: ClusterTime,
 }
 
 impl RetiredKeys {
-    pub(super) fn has_line(&self, line: TaskId) -> bool {
-        self.lines.contains(&line)
+    pub(super) fn has_lineage(&self, lineage: TaskId) -> bool {
+        self.lineages.contains(&lineage)
     }
 
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
@@ -72,42 +75,45 @@ impl RetiredKeys {
         let is_new = self.remove(key).is_none();
         self.rows.insert(&key, retired);
         self.expiries.insert((retired.until, key));
-        self.lines.insert(retired.line);
+        self.lineages.insert(retired.lineage);
         is_new
     }
 
     fn remove(&mut self, key: ChildKeyHash) -> Option<RetiredKey> {
         let retired = self.rows.remove(&key)?;
         self.expiries.remove(&(retired.until, key));
-        self.lines.remove(&retired.line);
+        self.lineages.remove(&retired.lineage);
         Some(retired)
     }
 }
 
 impl Tasks {
-    /// Lets a new task join the line of its idempotency key, if that key is retired.
+    /// Lets a new task join the lineage of its idempotency key, if that key is retired.
     pub(in crate::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
-        let lines = &self.workflows.lines;
+        let lineages = &self.workflows.lineages;
         // If no key is retired, the key need not be hashed.
-        let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
-        if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&hash_of(key))) {
-            // The fact `resumes` names the first task of the line, and so makes the new task a part of it.
-            let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
-            *options = options.with_facts(|facts| (facts.resumes, facts.key_round) = (resumes, round));
+        let key =
+            spec.once_key.as_ref().filter(|_| !lineages.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
+        if let Some(&RetiredKey { lineage, generation, .. }) =
+            key.and_then(|key| lineages.retired.rows.get(&hash_of(key)))
+        {
+            // The fact `resumes` names the first task of the lineage, and so makes the new task a part of it.
+            let resumes = Some(Box::new(Resumed { task: lineage, once_key: key.cloned() }));
+            *options = options.with_facts(|facts| (facts.resumes, facts.key_round) = (resumes, generation));
         }
     }
 
-    /// Retires the idempotency key of `root`, a workflow without a parent, if any work in its line is undone. The key
-    /// stays retired for at least `RETIRED_KEY_KEEP` after `time`. It is safe to call this again for the same task.
+    /// Retires the idempotency key of `root`, a workflow without a parent, if any work in its lineage is undone. The
+    /// key stays retired for at least `RETIRED_KEY_KEEP` after `time`. It is safe to call this again for the same task.
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
-        // Only a task that has steps, or that continues the line of an earlier task, can have work to undo.
-        let has_line = root.options.has_steps() || root.options.resumes().is_some();
-        if !has_line || !self.rules.retires_undone_keys() {
+        // Only a task that has steps, or that continues the lineage of an earlier task, can have work to undo.
+        let has_lineage = root.options.has_steps() || root.options.resumes().is_some();
+        if !has_lineage || !self.rules.retires_undone_keys() {
             return;
         }
-        // `Resumed::of` names the first task of the root's line, and its idempotency key. Without a key, there is
+        // `Resumed::of` names the first task of the root's lineage, and its idempotency key. Without a key, there is
         // nothing to retire.
-        let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
+        let (Resumed { task: lineage, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
         // Tenure generates the keys of replays and of scheduled tasks, and clients draw random keys to retry their
@@ -117,35 +123,37 @@ impl Tasks {
             return;
         }
 
-        // If the root ends without a result, its own steps are undone, so the next task needs a new round.
+        // If the root ends without a result, its own steps are undone, so the next task needs a new generation.
         let stage = root.state().stage();
         let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
-        let round = options.facts.key_round.saturating_add(is_undone.into());
+        let generation = options.facts.key_round.saturating_add(is_undone.into());
 
-        // Retire the key if the root's own steps were ever undone, or the steps of a descendant were. The rounds of
-        // descendants are stored separately with the line (`has_rounds`).
+        // Retire the key if the root's own steps were ever undone, or the steps of a descendant were. The generations
+        // of descendants are stored separately with the lineage (`has_generations`).
         let (key_hash, until) = (hash_of(&key), time + RETIRED_KEY_KEEP);
-        let lines = &mut self.workflows.lines;
-        if round > 0 || lines.has_rounds(line) {
-            // If the key is retired already, it keeps its line, and neither its round nor its expiry goes back.
-            let known = lines.retired.rows.get(&key_hash).copied().unwrap_or(RetiredKey { line, round, until });
-            let updated = RetiredKey { round: known.round.max(round), until: known.until.max(until), ..known };
-            lines.retired.put(key_hash, updated);
+        let lineages = &mut self.workflows.lineages;
+        if generation > 0 || lineages.has_generations(lineage) {
+            // If the key is retired already, it keeps its lineage, and neither its generation nor its expiry goes back.
+            let known =
+                lineages.retired.rows.get(&key_hash).copied().unwrap_or(RetiredKey { lineage, generation, until });
+            let updated =
+                RetiredKey { generation: known.generation.max(generation), until: known.until.max(until), ..known };
+            lineages.retired.put(key_hash, updated);
         }
     }
 
     /// Forgets a limited number of the keys whose time has come.
     pub(crate) fn expire_retired_keys(&mut self, now: ClusterTime) {
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
-            let keys = &mut self.workflows.lines.retired;
+            let keys = &mut self.workflows.lineages.retired;
             let Some(&(_, key)) = keys.expiries.get_min().filter(|(until, _)| *until <= now) else { break };
             let retired = keys.remove(key).expect("each expiry has its key");
-            // While a task of the line still has a record, the key stays retired for another period.
-            if self.line_has_record(retired.line) {
-                self.workflows.lines.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
+            // While a task of the lineage still has a record, the key stays retired for another period.
+            if self.lineage_has_record(retired.lineage) {
+                self.workflows.lineages.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
             }
-            // Remove the rounds of the line, too, unless a later task can still join it.
-            self.discard_line_if_unused(retired.line);
+            // Remove the generations of the lineage, too, unless a later task can still join it.
+            self.discard_lineage_if_unused(retired.lineage);
         }
     }
 }

@@ -233,11 +233,9 @@ impl Tasks {
     /// command ends waits, and also cleans up.
     pub(in crate::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
         // The data of removed tasks is listed in `discarded` until `Expire` has deleted it, which is due immediately.
-        // `lines` tracks the idempotency keys of workflows and their replays. A key is `retired` when its work was
-        // undone, and that record expires, too.
-        let has_nothing_to_delete = self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty();
+        let has_nothing_to_delete = self.workflows.discarded.is_empty() && self.workflows.lineages.discarded.is_empty();
         if has_nothing_to_delete {
-            earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
+            earliest([self.first_timer().map(|(time, _)| time), self.workflows.lineages.retired.next_expiry()])
         } else {
             Some(ClusterTime(0))
         }

@@ -97,14 +97,14 @@ fn a_continued_child_keeps_its_key_although_its_parent_was_undone() {
 
 #[test]
 fn an_undone_key_stays_retired_until_the_last_replay_is_removed() {
-    let rounds = |world: &World| format!("{:?}", world.state.parts().tasks).matches("Round(").count();
+    let generations = |world: &World| format!("{:?}", world.state.parts().tasks).matches("Generation(").count();
     let mut world = limited();
     let first = world.submit(TaskSpec { keep: MIN_KEEP, ..task() });
     let known = world.keys_of_tree(first, &[2]);
     let second = world.replay(first);
     world.pass(MIN_KEEP);
     world.reload();
-    assert_eq!((world.state.task_stage(first), rounds(&world)), (None, 1));
+    assert_eq!((world.state.task_stage(first), generations(&world)), (None, 1));
 
     // This replay does not come to its children.
     world.fail_tree(second, 0, &[], &mut Vec::new());
@@ -114,7 +114,7 @@ fn an_undone_key_stays_retired_until_the_last_replay_is_removed() {
     world.cancel(last);
     world.pass(MIN_KEEP);
     world.reload();
-    assert_eq!((world.state.task_stage(last), rounds(&world)), (None, 0));
+    assert_eq!((world.state.task_stage(last), generations(&world)), (None, 0));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_once_key_that_comes_again_renews_the_keys_of_undone_work_until_it_is_forgot
         world.pass(RETIRED_KEY_KEEP);
         assert_eq!(has(&world, "RetiredKey {"), !with_undo.is_empty());
         world.pass(MIN_KEEP);
-        assert!(!has(&world, "RetiredKey {") && !has(&world, "Round("));
+        assert!(!has(&world, "RetiredKey {") && !has(&world, "Generation("));
     }
 }
 
