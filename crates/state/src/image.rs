@@ -73,7 +73,7 @@ use super::tasks::features::reports::Notes;
 use super::tasks::features::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::features::workflows::WorkflowItem;
 use super::tasks::{
-    Conditions, InDoubtMark, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window, WorkHash,
+    Conditions, InDoubtMark, LimitedTask, PackedTask, QueueOrder, Record, Totals, Undoing, Unmet, Window, WorkHash,
 };
 use super::tokens::Token;
 use super::tree::Password;
@@ -271,9 +271,9 @@ pub enum Item {
     Tally(Arc<str>, Tally),
     /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
     Stopping(StoppingAttempt),
-    /// The limits that a task names, as in [`Item::LimitedTask`], and its `PermitSeat`: its position in the queues of
+    /// The limits that a task names, as in [`Item::LimitedTask`], and its `QueueOrder`: its position in the queues of
     /// the tasks that wait for permits of these limits.
-    SeatedTask(TaskId, LimitedTask, PermitSeat),
+    SeatedTask(TaskId, LimitedTask, QueueOrder),
     /// The unmet dependencies of a dead task: the tasks that it still waited for when it ended. The tasks come before.
     Unmet(TaskId, Unmet),
     /// The session of an external worker. `moves` increases when the worker moves to another node, and takes the place

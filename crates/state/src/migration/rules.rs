@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * A released rule never changes its version. The recorded logs in `crates/protocol/tests/cluster/released_logs` check that.
+//! * A released rule never changes its version. The recorded logs in `crates/protocol/tests/cluster/released_logs`
+//!   check that.
 //! * A query that only reads the state needs no rule, because a cluster below the floor answers none.
 
 use crate::version::Version;
@@ -55,7 +56,7 @@ rules! {
         /// A revoked attempt freed its permits immediately, and its undo task waited for a fixed time.
         awaits_stops,
         /// The tasks under a limit had no positions in its line, so tenants did not take turns.
-        orders_lines_by_tenant,
+        orders_queues_by_tenant,
         /// A task got its permits even if no worker could run it.
         admits_for_workers,
         /// Each command admitted the greatest number of tasks under limits.

@@ -36,7 +36,7 @@ use self::features::in_doubt_marks::InDoubtMarks;
 pub use self::features::in_doubt_marks::{HeldQuery, HeldVerdict};
 use self::features::jobs::Jobs;
 use self::features::limits::permits::Permits;
-pub(super) use self::features::limits::permits::{LimitedTask, PermitSeat, Window};
+pub(super) use self::features::limits::permits::{LimitedTask, QueueOrder, Window};
 pub use self::features::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
 use self::features::lineages::Lineages;
 pub(super) use self::features::plans::Conditions;

@@ -80,10 +80,10 @@ impl Tasks {
             Item::Undo(task, number, spec) => self.restore_undo(task, number, TaskDefinition::verbatim(spec).into()),
             Item::UndoRecord(task, number, undo) => self.restore_undo(task, number, undo),
 
-            // Limits, and the tasks that name them. `seat` is a task's position in the queues for permits.
+            // Limits, and the tasks that name them. `order` is a task's position in the queues for permits.
             Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),
             Item::LimitedTask(task, limited) => self.restore_limited(task, limited, None),
-            Item::SeatedTask(task, limited, seat) => self.restore_limited(task, limited, Some(seat)),
+            Item::SeatedTask(task, limited, order) => self.restore_limited(task, limited, Some(order)),
             Item::PermitClaim(task) => self.permits.restore_claim(task),
 
             // The facts that decide how long a record or an idempotency key is kept.

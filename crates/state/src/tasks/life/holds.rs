@@ -48,14 +48,14 @@ impl Tasks {
         matches!(self.hold(id), Some(Hold::Plan | Hold::InDoubt | Hold::Sleep))
     }
 
-    /// Moves a pending task according to its holds: out of all queues, into the lines in which tasks wait for the
+    /// Moves a pending task according to its holds: out of all queues, into the queues in which tasks wait for the
     /// permits of limits, or into a queue of the master. Returns the change that the master must be told of, if there
     /// is one.
     pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
         let id = task.id();
         if !self.is_set_aside(id) {
-            // The task lines up for its permits: immediately for its first attempt, and otherwise when its next attempt
-            // is due.
+            // The task queues up for its permits: immediately for its first attempt, and otherwise when its next
+            // attempt is due.
             self.permits.end_set_aside(id, (task.attempts > 0).then(|| task.not_before()));
         } else if !(is_on(Bug::SleepsWithPermits) && self.workflows.is_asleep(id)) {
             self.permits.set_aside(id);

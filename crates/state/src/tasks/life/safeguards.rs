@@ -41,7 +41,7 @@ impl Tasks {
             names: &before.names | &safeguards.limits.names,
             one_per: before.one_per.clone().or_else(|| safeguards.limits.one_per.clone()),
         };
-        // The lines of limits also group their tasks by the retries, which an at-most-once task has just lost.
+        // The queues of limits also group their tasks by the retries, which an at-most-once task has just lost.
         if limits == before && (limits.is_empty() || !becomes_at_most_once) {
             return Ok(());
         }
@@ -50,7 +50,7 @@ impl Tasks {
         } else if limits.names.len() > MAX_TASK_LIMITS {
             self.give_up(id, format!("with the limits of its worker, it has more than {MAX_TASK_LIMITS}"), step);
         } else {
-            // The task returns the permits that it has, and lines up for all of them.
+            // The task returns the permits that it has, and queues up for all of them.
             self.permits.on_end(id, false);
             self.add_limits(id, &limits, priority);
             step.changes.push(ClusterChange::HeldBack(id));

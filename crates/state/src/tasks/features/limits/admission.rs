@@ -2,7 +2,7 @@
 //!
 //! Suppose that the limit `db` allows two concurrent tasks, and that a third task names it:
 //!
-//! 1. `add_limits` puts the task into the *line* of `db`, the queue of the tasks that wait for its permits. The master
+//! 1. `add_limits` puts the task into the queue of `db`, with the tasks that wait for its permits. The master
 //!    does not see the task, so it takes no slot while it waits.
 //! 2. One of the two running tasks finishes. In the same log entry, `admit` gives the free permit to the third task. A
 //!    task that has a permit of each of its limits is *admitted*.
@@ -11,13 +11,13 @@
 //!
 //! Each command admits only a limited number of tasks, and the master's later `Expire` commands admit the rest.
 //!
-//! The module `permits` keeps the lines, and decides which task is next. This file has the methods of `Tasks` that call
-//! it, and the `restore_` methods, which rebuild the limits from a snapshot. The parameter `step` is the context of the
-//! command that is being applied, with its time and the changes that it reports to the master.
+//! The module `permits` keeps the queues, and decides which task is next. This file has the methods of `Tasks` that
+//! call it, and the `restore_` methods, which rebuild the limits from a snapshot. The parameter `step` is the context
+//! of the command that is being applied, with its time and the changes that it reports to the master.
 //!
 //! A task's `one_per` key is an implicit limit, under which only one task with that key runs at a time.
 
-use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
+use super::permits::{KeyRank, LimitedTask, PermitStage, QueueOrder, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_PER_COMMAND, MAX_KIND, MAX_TASK_LIMITS, cut, full};
 use crate::tasks::Tasks;
@@ -83,8 +83,8 @@ impl Tasks {
         self.permits.offer(node, offer);
     }
 
-    /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
-    /// from tasks that must not keep them. Each call handles at most `tasks_max` tasks.
+    /// Gives permits to the first tasks in the queue, and adds these tasks to the queues of the master. Takes permits
+    /// back from tasks that must not keep them. Each call handles at most `tasks_max` tasks.
     pub(crate) fn admit(&mut self, tasks_max: usize, step: &mut Step<'_>) {
         let tasks_max = if self.rules.paces_admissions() {
             tasks_max.min(MAX_EXPIRED_PER_COMMAND)
@@ -95,7 +95,7 @@ impl Tasks {
             // Each round does one thing. Events that are due come first, such as the end of a rate's window. Then
             // permits are taken back (`recall_next`) or given out. Last comes a *stalled* task, which needs several
             // limits and cannot get a permit of each: `move_stalled` rearranges how it waits, so that it neither blocks
-            // the other lines nor starves.
+            // the other queues nor starves.
             if self.permits.advance(step.time) {
                 continue;
             }
@@ -122,14 +122,14 @@ impl Tasks {
     /// and the task waits for the next free permits.
     pub(in crate::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
         // These tasks have to wait for permits again. They include `id` itself if it could not take its permits.
-        let back_in_line = self.permits.end_standby(id);
-        for &task in &back_in_line {
+        let requeued = self.permits.end_standby(id);
+        for &task in &requeued {
             self.settle(task);
             // The master may have a grant for this task in flight, which will be refused. This change tells the master
             // why, so that it does not pause the task because of that refusal.
             step.changes.push(ClusterChange::HeldBack(task));
         }
-        if back_in_line.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
+        if requeued.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
     }
 
     /// Holds a new task back until it has the permits that it needs. The caller has already added its plan.
@@ -137,9 +137,9 @@ impl Tasks {
         if limits.is_empty() {
             return;
         }
-        // `seat` is the task's position in the lines of its limits.
-        let seat = self.rules.orders_lines_by_tenant().then(|| PermitSeat::first(priority));
-        self.add_limited(id, LimitedTask::new(limits, priority), seat);
+        // `order` is the task's position in the queues of its limits.
+        let order = self.rules.orders_queues_by_tenant().then(|| QueueOrder::first(priority));
+        self.add_limited(id, LimitedTask::new(limits, priority), order);
     }
 
     /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
@@ -155,7 +155,7 @@ impl Tasks {
         &mut self,
         id: TaskId,
         task: LimitedTask,
-        seat: Option<PermitSeat>,
+        order: Option<QueueOrder>,
     ) -> bool {
         // A task is *set aside* if it could not use permits, and so must neither have them nor wait for them. It
         // sleeps, or waits for its plan or for an operator.
@@ -178,8 +178,8 @@ impl Tasks {
                 | PermitStage::Standby
                 | PermitStage::Collecting,
             ) => !is_set_aside,
-            // The task waits for only one of its limits, given by an index. `lines` is empty if that index is invalid.
-            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_set_aside && !task.lines().is_empty(),
+            // The task waits for only one of its limits, given by an index. `queues` is empty if that index is invalid.
+            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_set_aside && !task.queues().is_empty(),
             (Some(TaskStage::Assigned), PermitStage::Running) => true,
             // The limits of a finished task are kept only for a replay, a retry of its job, or its undo tasks.
             (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
@@ -187,7 +187,7 @@ impl Tasks {
         };
         let is_valid = stages_agree && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
         if is_valid {
-            self.add_limited(id, task, seat);
+            self.add_limited(id, task, order);
             // A closing task reserves its `one_per` key for its undo tasks.
             if self.workflows.is_closing(id) && !self.stopping.has(id) {
                 self.permits.reserve_key(id, true);
@@ -197,8 +197,8 @@ impl Tasks {
     }
 
     /// Hands a new or restored task to `permits`, together with the facts about it that are derived from its record.
-    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
-        task.seat = seat;
+    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, order: Option<QueueOrder>) {
+        task.order = order;
         let key = task.one_per.as_deref().filter(|_| task.stage != PermitStage::Dead);
         // The rank orders the tasks that share a `one_per` key. Undo tasks come first, and then the run of a schedule
         // that has already begun its steps, so that no other task starts in the middle of either.
@@ -210,11 +210,11 @@ impl Tasks {
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
             let need = record.requirements();
-            // Only a task that has a position in the lines counts as waiting for its first attempt.
-            let awaits_first_attempt = seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead;
-            // A task without a position in the lines is from an old log, whose rules order tasks by their kind alone.
+            // Only a task that has a position in the queues counts as waiting for its first attempt.
+            let awaits_first_attempt = order.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead;
+            // A task without a position in the queues is from an old log, whose rules order tasks by their kind alone.
             // So its other requirements are dropped.
-            let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
+            let need = if order.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             // Copy what `permits` must know in order to decide whether a worker can run the task.
             task.describe(need, record.spec(), awaits_first_attempt);
         }

@@ -1,16 +1,16 @@
 //! Permits: decides which tasks may run under the limits that they name, and in which order the others wait.
 //!
 //! Suppose that the limit `database` allows two concurrent tasks, and five tasks name it. The first two each take a
-//! *permit* and are *admitted*: the master may grant them. The other three wait in the limit's *line*. When an admitted
-//! task finishes, its permit goes to the first task in the line.
+//! *permit* and are *admitted*: the master may grant them. The other three wait in the limit's queue. When an admitted
+//! task finishes, its permit goes to the first task in the queue.
 //!
 //! A task takes one permit of each limit that it names, all in one step. It returns them when it finishes, or when an
 //! attempt ends and the task must run again, but not before the attempt has stopped. For its next attempt, it joins the
-//! lines again.
+//! queues again.
 //!
-//! All lines have the same order: the highest priority comes first, and tenants take turns (see `permit_lines`). A task
-//! may take its permits when it is first in the lines of all its limits, and each limit has a free permit. The first of
-//! all waiting tasks is first in each of its lines. So there is no deadlock, and no task is overtaken forever.
+//! All queues have the same order: the highest priority comes first, and tenants take turns (see `queue_order`). A task
+//! may take its permits when it is first in the queues of all its limits, and each limit has a free permit. The first
+//! of all waiting tasks is first in each of its queues. So there is no deadlock, and no task is overtaken forever.
 //!
 //! This file moves tasks between their stages ([`PermitStage`]). The usual path is:
 //!
@@ -28,13 +28,13 @@
 //! A task that cannot start must not block the tasks behind it, or sit on permits that they could use. Each such case
 //! has a child module. This file only calls their methods where a task changes its stage.
 //!
-//! Three modules keep a waiting task out of the lines. A task passes them in this order:
+//! Three modules keep a waiting task out of the queues. A task passes them in this order:
 //!
 //! * `keys`: of the tasks with the same `one_per` key, such as `customer-7`, only one may run at a time. So only the
-//!   next one of them is in the lines.
+//!   next one of them is in the queues.
 //! * `lanes`: new tasks with the same limits and the same need for a worker form a *lane*, of which only the first task
-//!   is in the lines. If it finds no worker, the others do not try.
-//! * `gates`: if a job already runs as many members as it may, its next member leaves the lines, and is `Parked`.
+//!   is in the queues. If it finds no worker, the others do not try.
+//! * `gates`: if a job already runs as many members as it may, its next member leaves the queues, and is `Parked`.
 //!
 //! Four modules handle a task that has reached the front:
 //!
@@ -42,8 +42,8 @@
 //!   run it at all, it is `Paused`.
 //! * `standby`: an admitted task finds all its workers busy. It is on `Standby`, and other tasks use its permits
 //!   meanwhile.
-//! * `several`: a task is first in one line, but another of its limits is full. It waits `Behind` only that limit, and
-//!   then returns to all its lines as `Collecting`.
+//! * `several`: a task is first in one queue, but another of its limits is full. It waits `Behind` only that limit, and
+//!   then returns to all its queues as `Collecting`.
 //! * `claims`: a task that keeps missing its turn in the last two cases gets a *claim*, which makes each of its limits
 //!   keep a permit for it.
 //!
@@ -51,7 +51,7 @@
 //!
 //! * Every index is derived from `tasks` and from the limits. So a restored state decides like the original.
 //! * `ready` contains exactly the tasks that may take their permits. A change looks only at the first tasks of the
-//!   lines that it concerns.
+//!   queues that it concerns.
 //! * The starts in one window of a rate, plus the permits of tasks that have not started yet, never exceed the rate. So
 //!   the rate holds even if many admitted tasks wait for a worker that appears later. The only exception is a limit
 //!   that has just been lowered.
@@ -62,10 +62,10 @@ mod gates;
 mod keys;
 mod lanes;
 mod limited_task;
-mod lines;
 mod needs;
 mod obstacles;
-mod permit_lines;
+mod queue_order;
+mod queues;
 mod recall;
 mod several;
 mod standby;
@@ -85,8 +85,8 @@ use self::limited_task::KeyPosition;
 pub(in crate::tasks) use self::limited_task::KeyRank;
 pub(crate) use self::limited_task::{LimitedTask, PermitStage};
 use self::needs::Needs;
-pub(crate) use self::permit_lines::PermitSeat;
-use self::permit_lines::{LinePosition, PermitLines};
+pub(crate) use self::queue_order::QueueOrder;
+use self::queue_order::{QueuePosition, TenantQueues};
 use self::recall::Recalls;
 pub(in crate::tasks) use self::standby::Contests;
 use self::standby::Standby;
@@ -108,11 +108,11 @@ pub(in crate::tasks) struct Permits {
     /// limit, `taken` is the number of permits in use, and `queued` is the number of those whose tasks have not started
     /// yet.
     accounts: OrdMap<Arc<str>, LimitAccount>,
-    /// The lines of all limits.
-    lines: OrdSet<(Arc<str>, LinePosition)>,
+    /// The queues of all limits.
+    queues: OrdSet<(Arc<str>, QueuePosition)>,
     /// The waiting tasks by limit and tenant. Tenants take turns, so a new task's position depends on its tenant's last
     /// task.
-    turns: PermitLines,
+    turns: TenantQueues,
     /// The waiting tasks that have a `one_per` key, by key.
     keyed: OrdSet<(Arc<str>, KeyPosition)>,
     /// The `one_per` keys that are in use, each with the task that has it.
@@ -121,9 +121,9 @@ pub(in crate::tasks) struct Permits {
     /// ranks, from the lowest, are ordinary tasks, scheduled runs that have begun their steps, and undo tasks.
     reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
     /// The tasks that may take their permits.
-    ready: OrdSet<LinePosition>,
-    /// The tasks for which only some of their limits are free, and which must therefore change lines; see `several`.
-    stalled: OrdSet<LinePosition>,
+    ready: OrdSet<QueuePosition>,
+    /// The tasks for which only some of their limits are free, and which must therefore change queues; see `several`.
+    stalled: OrdSet<QueuePosition>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
     /// A limit's *rate* allows a number of starts in each *window* of time. These are the limits whose rate is used up
@@ -199,7 +199,7 @@ impl Permits {
         self.tasks.contains_key(&id)
     }
 
-    /// Returns true if the task waits for its permits, or for the time at which it lines up for them.
+    /// Returns true if the task waits for its permits, or for the time at which it queues up for them.
     pub(in crate::tasks) fn holds_back(&self, id: TaskId) -> bool {
         self.tasks.get(&id).is_some_and(|task| {
             task.stage.is_waiting() || matches!(task.stage, PermitStage::Later(_) | PermitStage::Paused)
@@ -248,23 +248,24 @@ impl Permits {
         self.enter_stage(id, &task);
     }
 
-    /// Puts a task in line for its permits. It returns any permits that it has. Returns false if it names no limits.
-    fn line_up(&mut self, id: TaskId) -> bool {
+    /// Puts a task in the queue for its permits. It returns any permits that it has. Returns false if it names no
+    /// limits.
+    fn enqueue(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, PermitStage::InLine) else { return false };
         self.leave_stage(id, &task, before);
-        // The `seat` is the task's stored position in the lines. A task that has already had its turn goes in front.
-        let seat = self.next_seat(id, &task, before);
-        let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
+        // The `order` is the task's stored position in the queues. A task that has already had its turn goes in front.
+        let order = self.next_order(id, &task, before);
+        let task = if order == task.order { task } else { self.edit(id, |task| task.order = order).unwrap_or(task) };
         self.start_waiting(id, &task);
         true
     }
 
-    /// Removes a pending task from all lines and frees its permits, until it is put in line again.
+    /// Removes a pending task from all queues and frees its permits, until it is put in the queue again.
     pub(in crate::tasks) fn set_aside(&mut self, id: TaskId) {
         self.move_to(id, PermitStage::Planned);
     }
 
-    /// Puts a task that was set aside back in line. If it has a `next_attempt`, it joins the line at that time.
+    /// Puts a task that was set aside back in the queue. If it has a `next_attempt`, it joins the queue at that time.
     pub(in crate::tasks) fn end_set_aside(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
         if self.tasks.get(&id).is_none_or(|task| task.stage != PermitStage::Planned) {
             return;
@@ -272,11 +273,11 @@ impl Permits {
         if let Some(time) = next_attempt {
             self.move_to(id, PermitStage::Later(time));
         } else {
-            self.line_up(id);
+            self.enqueue(id);
         }
     }
 
-    /// Handles one event that is due: a window ends, a task joins the lines again, or a task leaves them because no
+    /// Handles one event that is due: a window ends, a task joins the queues again, or a task leaves them because no
     /// worker can run it or its job is full. Returns false if there is none.
     pub(in crate::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
         if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
@@ -285,12 +286,12 @@ impl Permits {
         }
         let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
         // A task is *paused* while its kind is paused or no worker can run it, and *parked* while its job is full.
-        due.is_some_and(|id| self.line_up(id)) || self.pause_or_unpause() || self.park_or_unpark()
+        due.is_some_and(|id| self.enqueue(id)) || self.pause_or_unpause() || self.park_or_unpark()
     }
 
     /// Gives the next task its permits, and returns it.
     pub(in crate::tasks) fn admit_next(&mut self) -> Option<TaskId> {
-        let place @ LinePosition { task: id, .. } = *self.ready.get_min()?;
+        let position @ QueuePosition { task: id, .. } = *self.ready.get_min()?;
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
@@ -299,7 +300,7 @@ impl Permits {
         // Most tasks need their claim only to collect their permits, so it ends here. The exception is a *foremost*
         // task, one that was put ahead of all others of its priority. It may have been put there because it found a
         // worker while it had no permits, so it keeps its claim until it starts.
-        if !place.is_foremost() {
+        if !position.is_foremost() {
             self.set_claim(id, false);
         }
 
@@ -389,14 +390,14 @@ impl Permits {
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let claims = self.claimants().into_iter().map(Item::PermitClaim);
         let limit = |(name, account): (Arc<str>, LimitAccount)| Some(Item::Limit(name, account.limit?, account.window));
-        let tasks = self.tasks.into_iter().map(|(id, task)| match task.seat {
-            Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
+        let tasks = self.tasks.into_iter().map(|(id, task)| match task.order {
+            Some(order) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), order),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
         });
         self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
     }
 
-    /// Moves a task to another stage, without changing its position in the lines.
+    /// Moves a task to another stage, without changing its position in the queues.
     fn move_to(&mut self, id: TaskId, stage: PermitStage) {
         if let Some((before, task)) = self.set_stage(id, stage) {
             self.leave_stage(id, &task, before);
@@ -405,7 +406,7 @@ impl Permits {
     }
 
     /// Records another stage for a task, and returns its previous stage and its new record. The caller updates the
-    /// lines and the counts of permits.
+    /// queues and the counts of permits.
     fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
@@ -474,15 +475,15 @@ impl Permits {
         }
     }
 
-    /// Adds a task to the waiting tasks. `set_waiting` passes it through `lanes` and `gates` into the lines. A task
+    /// Adds a task to the waiting tasks. `set_waiting` passes it through `lanes` and `gates` into the queues. A task
     /// with a `one_per` key only joins the queue of that key, and `change_key` calls `set_waiting` for the next task
     /// there.
     fn start_waiting(&mut self, id: TaskId, task: &LimitedTask) {
-        // `turns` must list the task, because the next task of its tenant lines up behind it.
+        // `turns` must list the task, because the next task of its tenant queues up behind it.
         self.note_turn(id, task, true);
-        let place = task.key_position(id);
+        let position = task.key_position(id);
         match &task.one_per {
-            Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), place)))),
+            Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), position)))),
             None => self.set_waiting(task.position(id), true),
         }
     }
@@ -490,14 +491,14 @@ impl Permits {
     /// Removes a task from the waiting tasks, which reverses `start_waiting`.
     fn stop_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         self.note_turn(id, task, false);
-        let place = task.key_position(id);
+        let position = task.key_position(id);
         match &task.one_per {
-            Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), place)))),
+            Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), position)))),
             None => self.set_waiting(task.position(id), false),
         }
     }
 
-    /// Changes a limit or its counts, and then checks whether the first task in its line may take its permits.
+    /// Changes a limit or its counts, and then checks whether the first task in its queue may take its permits.
     fn change_account(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
         // Take the account out of the map, the hash and `used_up`. Then change it, and put it back unless it is empty.
         let known = self.accounts.remove_with_key(name);

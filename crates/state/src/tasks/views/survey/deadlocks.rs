@@ -3,7 +3,7 @@
 //! For example, a task holds the only permit of a limit, and waits for a child that needs the same permit.
 //!
 //! The search builds a wait-for graph. It begins at the attempts that wait for a task, because dependencies and the
-//! lines of limits (the queues of tasks that wait for a permit) alone form no cycle. It removes each vertex that can
+//! queues of limits alone form no cycle. It removes each vertex that can
 //! make progress, and then the vertices that waited only for those. Every vertex that is left leads to a cycle.
 //!
 //! A running attempt that waits for another task reports this to the cluster. `Tasks::reports` stores these waits:
@@ -16,7 +16,7 @@
 //!
 //! # Invariants
 //!
-//! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a line changes
+//! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a queue changes
 //!   (D23 in `docs/internals/rules.md`). A vertex that was not visited counts as one that can make progress.
 //! * If the tasks of a prefix are stuck only behind the cycles of other prefixes, the answer names one of its own
 //!   tasks, and nothing about the others.
@@ -72,8 +72,8 @@ pub(crate) struct Deadlocks {
 pub(in crate::tasks) enum Vertex<'a> {
     Task(TaskId),
     Limit(&'a str),
-    /// A limit with one permit reserved for the given task, which is first in its line and needs other limits, too. The
-    /// tasks behind it cannot get that permit, so from their view the given task is one more holder of the limit.
+    /// A limit with one permit reserved for the given task, which is first in its queue and needs other limits, too.
+    /// The tasks behind it cannot get that permit, so from their view the given task is one more holder of the limit.
     /// `permits.obstacles` creates this vertex for them.
     Claimed(&'a str, TaskId),
     /// A `one_per` key, which only one task can have at a time.

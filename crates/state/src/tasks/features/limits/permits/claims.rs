@@ -13,7 +13,8 @@
 //!
 //! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it eventually.
 //! * A task has the claims of all its limits or of none. So no two tasks keep permits from each other.
-//! * A task with a claim is waiting in line for its permits, or is *admitted*: it has them, and waits for a worker.
+//! * A task with a claim is waiting in the queue for its permits, or is *admitted*: it has them, and waits for a
+//!   worker.
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ impl Permits {
     }
 
     /// Gives a task the claims of all its limits, or takes them away. Each limit then checks again whether the tasks at
-    /// the front of its line may take permits.
+    /// the front of its queue may take permits.
     pub(super) fn set_claim(&mut self, id: TaskId, has_claim: bool) {
         let Some(task) = self.tasks.get(&id).filter(|it| self.has_claim(id, it) != has_claim).cloned() else { return };
         for name in &task.names {

@@ -1,19 +1,19 @@
-//! The gate between a job and the lines of the limits: a job's members get permits only if the job lets them start.
+//! The gate between a job and the queues of the limits: a job's members get permits only if the job lets them start.
 //!
-//! A *line* is the queue of the tasks that wait for one limit. A task is *ready* when it may take its permits, and
+//! A task is *ready* when it may take its permits, and
 //! *admitted* when it has taken them (see `permits`).
 //!
 //! Suppose that a job runs at most 2 members at a time, and its 1,000 members name the limit `api`. The waiting members
-//! must neither take permits that they cannot use, nor block other tasks in the line of `api`.
+//! must neither take permits that they cannot use, nor block other tasks in the queue of `api`.
 //!
-//! So the members of a job with the same limits and priority form a **group**, of which only the first is in the lines.
-//! When that member is admitted, the next one of the group replaces it there. With the job above:
+//! So the members of a job with the same limits and priority form a **group**, of which only the first is in the
+//! queues. When that member is admitted, the next one of the group replaces it there. With the job above:
 //!
 //! 1. Members 1 and 2 are admitted and start, so the job is full.
-//! 2. Member 3 becomes ready. It is **parked**: it leaves the lines, and no other member replaces it, so the whole
+//! 2. Member 3 becomes ready. It is **parked**: it leaves the queues, and no other member replaces it, so the whole
 //!    group is out of the way of other tasks. It keeps its position for its return. If it has a `one_per` key, which
 //!    lets only one task with that key run at a time, it also stays in the queue for that key.
-//! 3. Member 1 ends, so the job may start one more. Member 3 returns to the lines.
+//! 3. Member 1 ends, so the job may start one more. Member 3 returns to the queues.
 //!
 //! `Gates` has the indexes, and the methods of `Permits` below it make the decisions. A waiting task arrives in
 //! `set_at_gate`, `set_room` receives the job's capacity, and `park_or_unpark` moves groups out and back in.
@@ -29,8 +29,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::lines::first;
-use super::permit_lines::LinePosition;
+use super::queue_order::QueuePosition;
+use super::queues::first;
 use super::recall::set_membership;
 use super::{LimitedTask, PermitStage, Permits};
 use crate::types::{JobId, TaskId};
@@ -43,12 +43,12 @@ pub(super) struct Gates {
     room: OrdMap<JobId, i64>,
     /// The waiting members, by group. This need not be all of them: of several members that need the same workers, only
     /// the first arrives at the gate, and the module `lanes` holds the others back.
-    groups: OrdSet<(GateKey, LinePosition)>,
+    groups: OrdSet<(GateKey, QueuePosition)>,
     /// The members that have been admitted and wait for a worker. This includes members on *standby*, which have found
     /// no worker and leave their permits to other tasks meanwhile. No set is empty.
-    admitted: OrdMap<JobId, OrdSet<LinePosition>>,
+    admitted: OrdMap<JobId, OrdSet<QueuePosition>>,
     /// The parked members, by job.
-    parked: OrdSet<(JobId, LinePosition)>,
+    parked: OrdSet<(JobId, QueuePosition)>,
     /// The jobs that have more admitted members than they may start.
     over_limit: OrdSet<JobId>,
     /// The jobs that have a parked member, and may start it.
@@ -59,7 +59,7 @@ pub(super) struct Gates {
 type GateKey = (JobId, Vec<Arc<str>>, Reverse<i32>);
 
 impl Gates {
-    /// Returns true if a member must lose its permits, or may return to the lines.
+    /// Returns true if a member must lose its permits, or may return to the queues.
     pub(super) fn has_work(&self) -> bool {
         !self.over_limit.is_empty() || !self.may_unpark.is_empty()
     }
@@ -100,11 +100,11 @@ impl Gates {
         self.room.get(&job).map_or(i64::MAX, |room| room - admitted as i64)
     }
 
-    fn first_parked(&self, job: JobId) -> Option<LinePosition> {
+    fn first_parked(&self, job: JobId) -> Option<QueuePosition> {
         first(&self.parked, &job)
     }
 
-    fn first_of(&self, group: &GateKey) -> Option<LinePosition> {
+    fn first_of(&self, group: &GateKey) -> Option<QueuePosition> {
         first(&self.groups, group)
     }
 }
@@ -119,30 +119,30 @@ impl Permits {
         self.gates.update_job_indexes(job);
     }
 
-    /// Adds a task to its group or removes it, and keeps the first task of the group in the lines of its limits. A task
-    /// without a job enters or leaves the lines directly.
-    pub(super) fn set_at_gate(&mut self, position: LinePosition, is_waiting: bool) {
+    /// Adds a task to its group or removes it, and keeps the first task of the group in the queues of its limits. A
+    /// task without a job enters or leaves the queues directly.
+    pub(super) fn set_at_gate(&mut self, position: QueuePosition, is_waiting: bool) {
         let Some(group) = self.group_of(position) else {
-            return if is_waiting { self.join_lines(position) } else { self.leave_lines(position) };
+            return if is_waiting { self.join_queues(position) } else { self.leave_queues(position) };
         };
-        // If the group gets another first task, that task replaces the previous one in the lines.
+        // If the group gets another first task, that task replaces the previous one in the queues.
         let before = self.gates.first_of(&group);
         set_membership(&mut self.gates.groups, &(group.clone(), position), is_waiting);
         let after = self.gates.first_of(&group);
         if before != after {
-            before.into_iter().for_each(|position| self.leave_lines(position));
-            after.into_iter().for_each(|position| self.join_lines(position));
+            before.into_iter().for_each(|position| self.leave_queues(position));
+            after.into_iter().for_each(|position| self.join_queues(position));
         }
     }
 
-    /// Parks the next ready task if its job is full. If no task is ready, moves a parked task back into the lines.
+    /// Parks the next ready task if its job is full. If no task is ready, moves a parked task back into the queues.
     /// Returns false if it does neither. `Permits::advance` calls this, and each call makes at most one change.
     pub(super) fn park_or_unpark(&mut self) -> bool {
         let Some(&position) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&position.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
         if is_full {
             self.set_stage(position.task, PermitStage::Parked);
-            self.leave_lines(position);
+            self.leave_queues(position);
         }
         is_full
     }
@@ -155,12 +155,12 @@ impl Permits {
         self.set_stage(position.task, PermitStage::InLine);
         // Another task may have become the first of the group meanwhile.
         if self.group_of(position).and_then(|group| self.gates.first_of(&group)) == Some(position) {
-            self.join_lines(position);
+            self.join_queues(position);
         }
         true
     }
 
-    fn group_of(&self, position: LinePosition) -> Option<GateKey> {
+    fn group_of(&self, position: QueuePosition) -> Option<GateKey> {
         let task = self.tasks.get(&position.task)?;
         Some((task.job?, task.names.clone(), position.priority))
     }

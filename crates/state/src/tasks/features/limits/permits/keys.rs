@@ -1,7 +1,7 @@
 //! The `one_per` keys: of all tasks with the same key, only one runs at a time.
 //!
 //! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
-//! *line* of `api`, the queue for its permits. While one of them runs, the others all stay out of that line. So a busy
+//! queue of `api`. While one of them runs, the others all stay out of that queue. So a busy
 //! key does not block other tasks.
 //!
 //! Sometimes a key must be kept free although no task with it runs. Suppose that a task has failed and its undo tasks
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use super::limited_task::KeyPosition;
-use super::permit_lines::LinePosition;
+use super::queue_order::QueuePosition;
 use super::{KeyRank, LimitedTask, Permits, recall};
 use crate::mutants::{Bug, is_on};
 use crate::types::TaskId;
@@ -42,7 +42,7 @@ impl Permits {
     }
 
     /// Lets the run of a schedule that has begun its steps reserve its key until it finishes. The task is running, and
-    /// so is in no line whose order a new rank could break.
+    /// so is in no queue whose order a new rank could break.
     pub(in crate::tasks) fn keep_key(&mut self, id: TaskId) {
         self.edit(id, |task| task.rank = KeyRank::Begun);
         self.reserve(id, KeyRank::Begun, true);
@@ -68,15 +68,15 @@ impl Permits {
         });
     }
 
-    /// Applies a change to the tasks of a key, and then updates which of them is in the lines of its limits.
+    /// Applies a change to the tasks of a key, and then updates which of them is in the queues of its limits.
     pub(super) fn change_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Self)) {
         let before = self.next_for_key(key);
         change(self);
         let after = self.next_for_key(key);
         if before != after {
-            // The task that was next leaves the lines of its limits, and the task that is next now joins them.
-            before.into_iter().for_each(|place| self.set_waiting(place, false));
-            after.into_iter().for_each(|place| self.set_waiting(place, true));
+            // The task that was next leaves the queues of its limits, and the task that is next now joins them.
+            before.into_iter().for_each(|position| self.set_waiting(position, false));
+            after.into_iter().for_each(|position| self.set_waiting(position, true));
         }
         // A task that has the key but no worker yet may have to yield it to a more urgent waiting task. This call notes
         // whether that is so, and the module `recall` then takes the key back.
@@ -84,7 +84,7 @@ impl Permits {
     }
 
     /// Returns the task that may run next for a key, if none runs.
-    fn next_for_key(&self, key: &Arc<str>) -> Option<LinePosition> {
+    fn next_for_key(&self, key: &Arc<str>) -> Option<QueuePosition> {
         if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
             return None;
         }
@@ -106,5 +106,5 @@ impl Permits {
 pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, KeyPosition)>, key: &Arc<str>) -> Option<KeyPosition> {
     // This is the smallest possible entry for the key: the highest rank and priority, and the lowest id.
     let begin = (key.clone(), (Reverse((KeyRank::Undoing, i32::MAX)), TaskId(0)));
-    keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
+    keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, position)| *position)
 }

@@ -4,15 +4,15 @@
 //! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
 //! other GPU tasks would fare no better, so their lane is *closed*, and the CPU task is next.
 //!
-//! A lane is therefore a second queue in front of the limit's own queue for permits, which is called its *line*. In the
-//! example, the line of `api` has two tasks at first: the CPU task, and the first GPU task, which is the *head* of its
-//! lane. The other 9,999 wait in the lane. A closed lane has no task in the line. So one step removes any number of
-//! tasks without a worker from the lines, and one step brings them back.
+//! A lane is therefore a second queue in front of the limit's own queue for permits. In the
+//! example, the queue of `api` has two tasks at first: the CPU task, and the first GPU task, which is the *head* of its
+//! lane. The other 9,999 wait in the lane. A closed lane has no task in the queue. So one step removes any number of
+//! tasks without a worker from the queues, and one step brings them back.
 //!
 //! The parent module reports each task with `set_waiting` and `set_lane_standby`. Both call `change_lane`, which
-//! replaces the lane's head if necessary. A `position` is a task's sort key in the lines, and contains its id. Each
-//! index here is a sorted set of pairs, in which `first` finds the first position of one lane, and `line` all positions
-//! of a limit.
+//! replaces the lane's head if necessary. A `position` is a task's sort key in the queues, and contains its id. Each
+//! index here is a sorted set of pairs, in which `first` finds the first position of one lane, and `queue` all
+//! positions of a limit.
 //!
 //! # Invariants
 //!
@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use imbl::OrdSet;
 
-use super::lines::{first, line};
-use super::permit_lines::LinePosition;
+use super::queue_order::QueuePosition;
+use super::queues::{first, queue};
 use super::recall::set_membership;
 use super::{LimitedTask, Permits};
 use crate::types::{JobId, TaskId};
@@ -37,11 +37,11 @@ use crate::{Depth, Requirements};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lanes {
     /// The tasks that wait for permits, and not for their `one_per` key.
-    waiting: OrdSet<(Arc<PermitLane>, LinePosition)>,
+    waiting: OrdSet<(Arc<PermitLane>, QueuePosition)>,
     /// The tasks that have returned their permits to wait for a worker. Each of them closes its lane.
-    on_standby: OrdSet<(Arc<PermitLane>, LinePosition)>,
+    on_standby: OrdSet<(Arc<PermitLane>, QueuePosition)>,
     /// The first tasks of the open lanes, and the waiting tasks without a lane, by limit.
-    heads: OrdSet<(Arc<str>, LinePosition)>,
+    heads: OrdSet<(Arc<str>, QueuePosition)>,
 }
 
 /// The facts that the tasks of a lane share.
@@ -73,7 +73,7 @@ pub(super) struct FirstTry {
 impl LimitedTask {
     /// Returns the task's lane. A task has none after an attempt, because it may then avoid certain workers. It also
     /// has none in the foremost position, which a task gets when it is moved ahead of all tasks of its priority.
-    pub(super) fn lane(&self, position: LinePosition) -> Option<Arc<PermitLane>> {
+    pub(super) fn lane(&self, position: QueuePosition) -> Option<Arc<PermitLane>> {
         let Self { job, priority, .. } = *self;
         let first_try = self.first_try.filter(|_| !self.names.is_empty() && !position.is_foremost())?;
         let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
@@ -87,18 +87,18 @@ impl Lanes {
     }
 
     /// Returns one task of each open lane that waits for a limit.
-    pub(super) fn heads(&self, name: &Arc<str>) -> impl Iterator<Item = LinePosition> {
-        line(&self.heads, name)
+    pub(super) fn heads(&self, name: &Arc<str>) -> impl Iterator<Item = QueuePosition> {
+        queue(&self.heads, name)
     }
 
-    fn head(&self, lane: &Arc<PermitLane>) -> Option<LinePosition> {
+    fn head(&self, lane: &Arc<PermitLane>) -> Option<QueuePosition> {
         first(&self.waiting, lane).filter(|_| !self.is_closed(lane))
     }
 
     /// Returns an equal lane that is already stored, if there is one, so that the waiting tasks share its memory.
     fn shared(&self, lane: &Arc<PermitLane>) -> Arc<PermitLane> {
         // No position comes before the highest priority, so this finds the lane's first entry, if it has one.
-        let next = self.waiting.get_next(&(lane.clone(), LinePosition::before(i32::MAX)));
+        let next = self.waiting.get_next(&(lane.clone(), QueuePosition::before(i32::MAX)));
         next.map(|(known, _)| known).filter(|known| *known == lane).unwrap_or(lane).clone()
     }
 }
@@ -115,26 +115,26 @@ impl Permits {
     }
 
     /// Records whether a task waits for the permits of its limits.
-    pub(super) fn set_waiting(&mut self, position: LinePosition, is_waiting: bool) {
-        // A task without a lane stands in the lines for itself.
+    pub(super) fn set_waiting(&mut self, position: QueuePosition, is_waiting: bool) {
+        // A task without a lane stands in the queues for itself.
         let Some(lane) = self.lane_of(position) else { return self.set_head(position, is_waiting) };
         let entry = (self.lanes.shared(&lane), position);
         self.change_lane(&lane, |lanes| set_membership(&mut lanes.waiting, &entry, is_waiting));
     }
 
     /// Records whether a task is on standby. A lane is closed while any of its tasks is.
-    pub(super) fn set_lane_standby(&mut self, position: LinePosition, is_on_standby: bool) {
+    pub(super) fn set_lane_standby(&mut self, position: QueuePosition, is_on_standby: bool) {
         let Some(lane) = self.lane_of(position) else { return };
         self.change_lane(&lane, |lanes| {
             set_membership(&mut lanes.on_standby, &(lane.clone(), position), is_on_standby)
         });
     }
 
-    pub(super) fn lane_of(&self, position: LinePosition) -> Option<Arc<PermitLane>> {
+    pub(super) fn lane_of(&self, position: QueuePosition) -> Option<Arc<PermitLane>> {
         self.tasks.get(&position.task)?.lane(position)
     }
 
-    /// Applies a change to a lane, and then updates which of its tasks represents it in the lines.
+    /// Applies a change to a lane, and then updates which of its tasks represents it in the queues.
     fn change_lane(&mut self, lane: &Arc<PermitLane>, change: impl FnOnce(&mut Lanes)) {
         let before = self.lanes.head(lane);
         change(&mut self.lanes);
@@ -145,9 +145,9 @@ impl Permits {
         }
     }
 
-    /// Puts a task into the lines of its limits or takes it out, and updates the index `heads`. On its way into the
-    /// lines, it passes `set_at_gate`, which holds it back while its job is at its concurrency limit.
-    fn set_head(&mut self, position: LinePosition, is_head: bool) {
+    /// Puts a task into the queues of its limits or takes it out, and updates the index `heads`. On its way into the
+    /// queues, it passes `set_at_gate`, which holds it back while its job is at its concurrency limit.
+    fn set_head(&mut self, position: QueuePosition, is_head: bool) {
         self.set_at_gate(position, is_head);
         let Some(task) = self.tasks.get(&position.task).cloned() else { return };
         for name in &task.names {

@@ -1,16 +1,16 @@
 //! The record that the limits keep about one task, and the stages through which that task gets its permits.
 //!
 //! Suppose that a task names the limit `api`, which allows 10 tasks at a time. The task is `Planned` until it is due.
-//! It is then `InLine`: it waits in the limit's *line*, the queue for its permits. When it gets a permit, it is
+//! It is then `InLine`: it waits in the limit's queue for its permits. When it gets a permit, it is
 //! `Admitted` and waits for a worker, and when a worker takes it, it is `Running`.
 //!
-//! A task that is first in a line but cannot start would block all tasks behind it. The stages from `Paused` onwards
+//! A task that is first in a queue but cannot start would block all tasks behind it. The stages from `Paused` onwards
 //! move such a task out of the way, each for a different obstacle. For example, suppose that our task also names the
 //! limit `db`, which is exhausted when the task reaches the front at `api`. The task is then `Behind` the limit `db`,
-//! and others use `api` meanwhile. When it is first at `db`, it is `Collecting`, and waits in both lines again.
+//! and others use `api` meanwhile. When it is first at `db`, it is `Collecting`, and waits in both queues again.
 //!
 //! A task may also have a `one_per` *key*, such as `customer-7`: of all tasks with that key, only one runs at a time.
-//! Each key has a line of its own.
+//! Each key has a queue of its own.
 //!
 //! This file has only the types. The parent module `permits` and its other submodules move tasks between the stages.
 
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::lanes::FirstTry;
-use super::permit_lines::PermitSeat;
+use super::queue_order::QueueOrder;
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::features::limits::{TaskLimits, weight};
 use crate::types::{ClusterTime, JobId, TaskId};
@@ -35,10 +35,10 @@ pub(crate) struct LimitedTask {
     pub(in crate::tasks) one_per: Option<Arc<str>>,
     pub(in crate::tasks) priority: i32,
     pub(in crate::tasks) stage: PermitStage,
-    /// Its position in the lines, which consists of a priority and a turn. A snapshot image stores it next to this
+    /// Its position in the queues, which consists of a priority and a turn. A snapshot image stores it next to this
     /// record.
     #[serde(skip)]
-    pub(in crate::tasks) seat: Option<PermitSeat>,
+    pub(in crate::tasks) order: Option<QueueOrder>,
     /// The task's demands on a worker: only its kind, labels and resources, from its record. Tasks with the same need
     /// share this value, and are `Paused` together if no worker can run them.
     #[serde(skip)]
@@ -57,7 +57,7 @@ pub(crate) struct LimitedTask {
     /// first attempt.
     #[serde(skip)]
     pub(super) first_try: Option<FirstTry>,
-    /// Its precedence in the line of its key. It follows from the task's record, its steps and its ancestors.
+    /// Its precedence in the queue of its key. It follows from the task's record, its steps and its ancestors.
     #[serde(skip)]
     pub(in crate::tasks) rank: KeyRank,
 }
@@ -75,16 +75,16 @@ pub(in crate::tasks) enum KeyRank {
     Undoing,
 }
 
-/// The position of a task in the line of its key: by rank, then by priority, then by age.
+/// The position of a task in the queue of its key: by rank, then by priority, then by age.
 pub(super) type KeyPosition = (Reverse<(KeyRank, i32)>, TaskId);
 
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum PermitStage {
-    /// It is in no line yet: it is new, it sleeps, its plan holds it back, or it waits for an operator after a restore
+    /// It is in no queue yet: it is new, it sleeps, its plan holds it back, or it waits for an operator after a restore
     /// or a recovery.
     Planned,
-    /// It joins the lines for its next attempt at this time.
+    /// It joins the queues for its next attempt at this time.
     Later(ClusterTime),
     /// It waits for its permits.
     InLine,
@@ -95,18 +95,18 @@ pub(crate) enum PermitStage {
     /// It has finished and takes no permits. The record stays because later tasks need the same limits: the replay of a
     /// dead task, the undo tasks of a closing task, or the retry of a job's member.
     Dead,
-    /// It could have its permits, but its kind is paused or no worker can run it. It is in no line until that changes.
+    /// It could have its permits, but its kind is paused or no worker can run it. It is in no queue until that changes.
     Paused,
-    /// It could have its permits, but its job already runs as many members as it may. It has left the lines of its
-    /// limits, and waits only in the line of its key.
+    /// It could have its permits, but its job already runs as many members as it may. It has left the queues of its
+    /// limits, and waits only in the queue of its key.
     Parked,
     /// It was admitted, but all suitable workers are busy. Its permits would lie idle, so it leaves them to other tasks
     /// until it finds a worker. It keeps its `one_per` key.
     Standby,
     /// It has several limits, and the one with this index in `names` has no permit for it. It waits only in that
-    /// limit's line, so that it does not block the lines of the others.
+    /// limit's queue, so that it does not block the queues of the others.
     Behind(u8),
-    /// It was `Behind` one limit and has reached the front there, so it has returned to all its lines to collect its
+    /// It was `Behind` one limit and has reached the front there, so it has returned to all its queues to collect its
     /// permits.
     Collecting,
 }
@@ -121,7 +121,7 @@ impl LimitedTask {
             one_per,
             priority,
             stage,
-            seat: None,
+            order: None,
             need: Arc::default(),
             submitter: Arc::default(),
             tenant: Arc::default(),
@@ -148,10 +148,10 @@ impl LimitedTask {
         }
     }
 
-    /// Returns its share of the state's digest. The encoding omits `seat`, so that field is hashed separately.
+    /// Returns its share of the state's digest. The encoding omits `order`, so that field is hashed separately.
     pub(super) fn digest(&self, id: TaskId) -> u64 {
-        let seat = self.seat.map_or(0, |seat| fingerprint(Tag::Seat, &(id, seat)));
-        fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(seat)
+        let order = self.order.map_or(0, |order| fingerprint(Tag::Seat, &(id, order)));
+        fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(order)
     }
 
     /// Returns its place among the tasks with its key.
@@ -159,8 +159,8 @@ impl LimitedTask {
         (Reverse((self.rank, self.priority)), id)
     }
 
-    /// Returns the limits in whose lines it waits. There are none if the index in `Behind` is out of range.
-    pub(in crate::tasks) fn lines(&self) -> &[Arc<str>] {
+    /// Returns the limits in whose queues it waits. There are none if the index in `Behind` is out of range.
+    pub(in crate::tasks) fn queues(&self) -> &[Arc<str>] {
         match self.stage {
             PermitStage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
             _ => &self.names,
@@ -174,7 +174,7 @@ impl LimitedTask {
 }
 
 impl PermitStage {
-    /// Returns true if the task has a position in the lines, and waits for its permits.
+    /// Returns true if the task has a position in the queues, and waits for its permits.
     pub(super) fn is_waiting(self) -> bool {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
     }

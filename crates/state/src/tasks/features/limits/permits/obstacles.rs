@@ -8,27 +8,27 @@
 //!
 //! * its `one_per` *key*, which only one task has at a time;
 //! * a permit of each of its limits, which are in its field `names`;
-//! * the task at the *head* of a limit's *line*, which is the queue of the tasks that wait for that limit.
+//! * the task at the *head* of a limit's queue.
 
 use super::keys::first_of_key;
-use super::lines::first;
+use super::queues::first;
 use super::{KeyRank, Permits};
 use crate::tasks::views::survey::deadlocks::Vertex;
 use crate::types::TaskId;
 
 impl Permits {
-    /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
+    /// Returns the things that may keep a task in the queue: its key, its limits, and the first tasks of their queues.
     pub(in crate::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
         let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
         // The key is an obstacle only if it is the turn of another task.
         let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
         let blocking_heads = task.names.iter().filter_map(|name| {
-            // The head of the line matters only if it is ahead of this task.
-            let head = first(&self.lines, name).filter(|head| *head < task.position(id))?;
+            // The head of the queue matters only if it is ahead of this task.
+            let head = first(&self.queues, name).filter(|head| *head < task.position(id))?;
             if !self.rules.moves_stalled_tasks() {
                 return Some(Vertex::Task(head.task));
             }
-            // A head that cannot start leaves the line, and so blocks no other task. The exception
+            // A head that cannot start leaves the queue, and so blocks no other task. The exception
             // is a *collector*: a task that needs several limits, say `api` and `db`, and would starve if they were
             // never free together. It stays at the head, and may *claim* `api` while it waits for `db`. The limit then
             // keeps one permit for it, which this task cannot get.

@@ -2,28 +2,28 @@
 //!
 //! Suppose that a GPU task has the only permit of the limit `api`, and the last GPU worker leaves. The task is
 //! *admitted*: it has its permits, and waits for a worker. Without a recall, it would keep all other tasks waiting in
-//! the limit's *line*, the queue for its permits, until a GPU worker returns.
+//! the limit's queue for its permits, until a GPU worker returns.
 //!
 //! `recall_next` takes the permits from an admitted task for one of three reasons:
 //!
 //! 1. Its *need*, which is its kind, labels and resources, is *blocked*: the kind is paused, or no worker can run it.
-//!    The task gets the stage `Paused`, and is in no line.
-//! 2. It is *overtaken*: a task with a higher priority is first in line for one of its permits. That task would have to
-//!    wait until the admitted one has found a worker, which can take long at a low priority. The admitted task joins
-//!    the lines again. The same applies to its `one_per` *key*, which only one task may have at a time.
-//! 3. Its job has become full, and may start no further member. The task joins the lines again.
+//!    The task gets the stage `Paused`, and is in no queue.
+//! 2. It is *overtaken*: a task with a higher priority is first in the queue for one of its permits. That task would
+//!    have to wait until the admitted one has found a worker, which can take long at a low priority. The admitted task
+//!    joins the queues again. The same applies to its `one_per` *key*, which only one task may have at a time.
+//! 3. Its job has become full, and may start no further member. The task joins the queues again.
 //!
 //! `pause_or_unpause` handles the tasks without permits. It pauses a task with a blocked need when its turn comes, and
-//! returns paused tasks to the lines when their need is unblocked.
+//! returns paused tasks to the queues when their need is unblocked.
 //!
 //! Neither function searches. They take their next task from the indexes in `Recalls`, which `set_indexed` and the
 //! `review` functions update after each change.
 //!
 //! The methods belong to `Permits`, and use these of its other fields:
 //!
-//! * `tasks` has each task with its stage. `move_to` changes that stage, and `line_up` puts a task into its lines.
-//! * `lines` has the line of each limit, and `accounts` counts the permits that are in use.
-//! * `keyed` has the line of each key, and `busy` the task that has the key.
+//! * `tasks` has each task with its stage. `move_to` changes that stage, and `enqueue` puts a task into its queues.
+//! * `queues` has the queue of each limit, and `accounts` counts the permits that are in use.
+//! * `keyed` has the queue of each key, and `busy` the task that has the key.
 //! * `needs` knows which needs are blocked, and `gates` knows how many further members each job may start.
 //!
 //! # Invariants
@@ -39,22 +39,22 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use super::keys::first_of_key;
-use super::lines::first;
 use super::needs::Needs;
-use super::permit_lines::LinePosition;
+use super::queue_order::QueuePosition;
+use super::queues::first;
 use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::types::{NodeId, TaskId};
 use crate::{Requirements, WorkerOffer};
 
-/// The indexes that find the tasks whose permits must be recalled, and the tasks that may return to the lines.
+/// The indexes that find the tasks whose permits must be recalled, and the tasks that may return to the queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
     /// The tasks that are admitted or on standby, by need. A task on *standby* was admitted but found no worker, so it
     /// waits for one without its permits, and keeps its key.
     pub(super) by_need: OrdSet<(Arc<Requirements>, TaskId)>,
-    /// The admitted tasks, by limit, in the order of the lines.
-    pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
-    /// The tasks that are in no line because their need was blocked, by need.
+    /// The admitted tasks, by limit, in the order of the queues.
+    pub(super) by_limit: OrdSet<(Arc<str>, QueuePosition)>,
+    /// The tasks that are in no queue because their need was blocked, by need.
     paused: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The needs that have a task in the wrong stage: blocked needs with tasks in `by_need`, and unblocked needs with
     /// tasks in `paused`.
@@ -66,13 +66,13 @@ pub(super) struct Recalls {
 }
 
 impl Recalls {
-    /// Returns true if a task must lose its permits or may line up again.
+    /// Returns true if a task must lose its permits or may queue up again.
     pub(super) fn has_work(&self) -> bool {
         !self.needs_to_fix.is_empty() || !self.overtaken.is_empty() || !self.overtaken_keys.is_empty()
     }
 
     /// Returns a task that is in the wrong stage for its need. If `is_blocked` is true, it has permits although its
-    /// need is blocked. Otherwise, it is in no line although its need is unblocked.
+    /// need is blocked. Otherwise, it is in no queue although its need is unblocked.
     fn misplaced_task(&self, needs: &Needs, is_blocked: bool) -> Option<TaskId> {
         let need = self.needs_to_fix.get_min().filter(|need| needs.is_blocked(need) == is_blocked)?;
         first_with_need(if is_blocked { &self.by_need } else { &self.paused }, need)
@@ -90,14 +90,14 @@ impl Recalls {
 }
 
 impl Permits {
-    /// Returns the tasks that are in no line because their need is blocked, of the kinds that begin with the prefix.
+    /// Returns the tasks that are in no queue because their need is blocked, of the kinds that begin with the prefix.
     pub(in crate::tasks) fn blocked<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Requirements, TaskId)> {
         // The index is sorted by kind first, so begin at the smallest need whose kind has this prefix.
         let later = self.recalls.paused.range((Arc::new(Requirements::first_with((prefix, None))), TaskId(0))..);
         later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
 
-    /// Returns a cheap copy of all tasks that are in no line because their need is blocked.
+    /// Returns a cheap copy of all tasks that are in no queue because their need is blocked.
     pub(in crate::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Requirements>, TaskId)> {
         self.recalls.paused.clone()
     }
@@ -142,19 +142,19 @@ impl Permits {
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last_with_limit(&self.recalls.by_limit, name));
         let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
         let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus_member())?;
-        self.line_up(id);
+        self.enqueue(id);
         Some(id)
     }
 
     /// Handles one task, and returns false if there is none. Either it puts a task whose need has been unblocked back
-    /// into its lines, or it takes a task out of its lines that could get its permits but whose need is blocked.
+    /// into its queues, or it takes a task out of its queues that could get its permits but whose need is blocked.
     pub(super) fn pause_or_unpause(&mut self) -> bool {
         let is_blocked = false;
         if let Some(id) = self.recalls.misplaced_task(&self.needs, is_blocked) {
-            return self.line_up(id);
+            return self.enqueue(id);
         }
         // `ready` has the tasks that may take their permits.
-        let Some(&LinePosition { task: id, .. }) = self.ready.get_min() else { return false };
+        let Some(&QueuePosition { task: id, .. }) = self.ready.get_min() else { return false };
         let is_paused = self.tasks.get(&id).is_some_and(|task| self.needs.is_blocked(&task.need));
         if is_paused {
             self.move_to(id, PermitStage::Paused);
@@ -189,18 +189,18 @@ impl Permits {
         self.recalls.review(&self.needs, &task.need);
     }
 
-    /// Records whether the first task in a limit's line has a higher priority than an admitted task whose permit it
+    /// Records whether the first task in a limit's queue has a higher priority than an admitted task whose permit it
     /// needs.
-    pub(super) fn review_line_priority(&mut self, name: &Arc<str>) {
+    pub(super) fn review_queue_priority(&mut self, name: &Arc<str>) {
         // While the limit has a free permit, no task needs the permit of another.
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last_admitted = if has_room { None } else { last_with_limit(&self.recalls.by_limit, name) };
-        let first_waiting = || first(&self.lines, name);
+        let first_waiting = || first(&self.queues, name);
         // Priorities are wrapped in `Reverse`, so the smaller value is the higher priority.
         let is_overtaken =
             last_admitted.is_some_and(|last| first_waiting().is_some_and(|next| next.priority < last.priority));
         set_membership(&mut self.recalls.overtaken, name, is_overtaken);
-        // The same change may make the limit *contested*: a task in its line might find a worker although an admitted
+        // The same change may make the limit *contested*: a task in its queue might find a worker although an admitted
         // task finds none. Such an admitted task is then put on standby.
         self.review_contest(name);
     }
@@ -209,7 +209,7 @@ impl Permits {
     pub(super) fn review_key_priority(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
         let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));
-        // The line of a key (`keyed`) is ordered by rank, which puts undo tasks first, for example, and then by
+        // The queue of a key (`keyed`) is ordered by rank, which puts undo tasks first, for example, and then by
         // priority. Because of `Reverse`, the smaller value goes first.
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
@@ -232,10 +232,10 @@ fn first_with_need(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requi
     tasks.get_next(&(need.clone(), TaskId(0))).filter(|(found, _)| found == need).map(|(_, id)| *id)
 }
 
-/// Returns the task with this limit that comes last in the order of the line, and so has the lowest priority.
-fn last_with_limit(tasks: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>) -> Option<LinePosition> {
+/// Returns the task with this limit that comes last in the order of the queue, and so has the lowest priority.
+fn last_with_limit(tasks: &OrdSet<(Arc<str>, QueuePosition)>, name: &Arc<str>) -> Option<QueuePosition> {
     // This position comes after all tasks, even after those with the lowest priority.
-    let end = (name.clone(), LinePosition::after(i32::MIN));
+    let end = (name.clone(), QueuePosition::after(i32::MIN));
     tasks.get_prev(&end).filter(|(found, _)| found == name).map(|(_, position)| *position)
 }
 

@@ -1,16 +1,16 @@
-//! Tasks with several limits: a task that waits for one limit does not block the lines of its other limits (M15 in
+//! Tasks with several limits: a task that waits for one limit does not block the queues of its other limits (M15 in
 //! `docs/internals/rules.md`).
 //!
-//! Each limit has a *line*, in which tasks wait for its permits. Suppose that a task names the limits `database` and
-//! `api`. It is first in the line of `database`, which has free permits, but `api` has none. The task is *stalled*, and
-//! would block all tasks that need only `database`. So:
+//! Each limit has a queue, in which tasks wait for its permits. Suppose that a task names the limits `database` and
+//! `api`. It is first in the queue of `database`, which has free permits, but `api` has none. The task is *stalled*,
+//! and would block all tasks that need only `database`. So:
 //!
-//! 1. The task waits **behind** `api`: it stays in that line, and leaves the line of `database`.
+//! 1. The task waits **behind** `api`: it stays in that queue, and leaves the queue of `database`.
 //! 2. When `api` has a permit for it, the task **collects** its permits: it returns to its old positions in all its
-//!    lines. If all its limits are free now, it gets the permits.
-//! 3. Otherwise, for example if `database` has become full, the task could move between the lines forever. So it tries
+//!    queues. If all its limits are free now, it gets the permits.
+//! 3. Otherwise, for example if `database` has become full, the task could move between the queues forever. So it tries
 //!    to *claim* its limits, which succeeds unless an older task has claimed one of them (see `claims`). It then stays
-//!    in all lines, and each limit keeps one permit for it and gives the rest to later tasks. If the claim fails, the
+//!    in all queues, and each limit keeps one permit for it and gives the rest to later tasks. If the claim fails, the
 //!    task goes behind a limit again.
 //!
 //! A rate limit is *used up* if it allows no further start in its current window. That window can last a day, and the
@@ -22,28 +22,28 @@
 //! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a claim.
 //! * A task goes behind a limit that is not free for it. So it stays there until that limit or an earlier task changes.
 
-use super::permit_lines::LinePosition;
+use super::queue_order::QueuePosition;
 use super::{PermitStage, Permits};
 
 impl Permits {
     /// Returns the first stalled task.
-    pub(super) fn next_stalled(&self) -> Option<LinePosition> {
+    pub(super) fn next_stalled(&self) -> Option<QueuePosition> {
         self.stalled.get_min().copied().filter(|_| self.rules.moves_stalled_tasks())
     }
 
-    /// Moves the first stalled task one step: it goes behind a limit, returns to all its lines, or claims its limits.
+    /// Moves the first stalled task one step: it goes behind a limit, returns to all its queues, or claims its limits.
     /// Returns false if no task is stalled.
     pub(in crate::tasks) fn move_stalled(&mut self) -> bool {
-        let Some(place) = self.next_stalled() else { return false };
+        let Some(position) = self.next_stalled() else { return false };
 
-        // Step 3: a task that has collected and is still stalled stays in its lines if it can claim its limits.
-        if self.is_collector(place) && self.claim(place.task) {
+        // Step 3: a task that has collected and is still stalled stays in its queues if it can claim its limits.
+        if self.is_collector(position) && self.claim(position.task) {
             return true;
         }
 
         // Choose the limit behind which the task waits next, as an index into `names`, the names of its limits. `None`
         // means that it collects.
-        let task = &self.tasks[&place.task];
+        let task = &self.tasks[&position.task];
         let used_up_rate = task.names.iter().position(|name| self.accounts[name].is_used_up());
         let has_rate = |index: u8| self.limit(&task.names[usize::from(index)]).is_some_and(|it| it.rate.is_some());
         let wait_behind = match task.stage {
@@ -51,16 +51,16 @@ impl Permits {
             // rate of another limit is used up, it moves behind that limit instead.
             PermitStage::Behind(index) => used_up_rate.filter(|_| !has_rate(index)),
             // Step 1: it goes behind a used-up rate, or else behind the first limit that has no permit for it.
-            _ => used_up_rate.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, place))),
+            _ => used_up_rate.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, position))),
         };
 
-        // The stage determines which lines the task joins.
-        self.leave_lines(place);
+        // The stage determines which queues the task joins.
+        self.leave_queues(position);
         self.set_stage(
-            place.task,
+            position.task,
             wait_behind.map_or(PermitStage::Collecting, |index| PermitStage::Behind(index as u8)),
         );
-        self.join_lines(place);
+        self.join_queues(position);
         true
     }
 }
