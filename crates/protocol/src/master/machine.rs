@@ -421,7 +421,7 @@ impl Master {
                 // The task sleeps, or a limit holds it back. A grant may be in flight, and the log will refuse it. If
                 // the task is next in line for the permits, the resources of that grant stay reserved (earmarked) for
                 // it.
-                self.earmark_for_claim(task);
+                self.earmark_for_reservation(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
                 self.needs_placement = true;

@@ -31,7 +31,7 @@
 //!
 //! * It is behind parents at every worker, and has returned its permits because the children may need them. It is then
 //!   in no queue and no placement sees it, so `review_earmarks` chooses a worker for it.
-//! * It found a worker while other tasks had the permits, and is now a *claimant*: its limits reserve their next
+//! * It found a worker while other tasks had the permits, and now has a *reservation*: its limits reserve their next
 //!   permits for it. Its earmark keeps the resources free until then. This earmark is weak, too.
 //!
 //! # Invariants
@@ -252,16 +252,17 @@ impl Master {
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (cluster, job_room) = (self.cluster_view(now), self.live_tasks.job_room());
 
-        // A claimant keeps its earmark until it gets its permits. `priority_of_claimant` is `None` for any other task.
-        let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
-            cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
+        // A task with a reservation keeps its earmark until it gets its permits. `priority_of_reservation` is `None`
+        // for any other task.
+        let has_reservation = |WaitingTask { id, requirements, .. }: &WaitingTask| {
+            cluster.live_tasks.fresh().priority_of_reservation(*id).is_some()
                 && cluster.workers.earmarks().lacks_permits(*id)
                 && !cluster.live_tasks.pauses().is_paused(&requirements.kind)
         };
         // `may_earmark` is true for a task that is ready or has returned its permits, unless its kind is paused. The
         // task's job, if it has one, must also be allowed to start a further member.
         let may_start = |task: &WaitingTask| {
-            (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && job_room.has(task.requirements.job)
+            (cluster.live_tasks.may_earmark(task) || has_reservation(task)) && job_room.has(task.requirements.job)
         };
 
         // A task that may not start loses all its earmarks. Any other task loses those at which it cannot collect its

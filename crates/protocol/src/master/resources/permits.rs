@@ -5,11 +5,11 @@
 //! the master reports each task that has found no worker although other tasks could use its permits, and the state
 //! passes the permits on. This is called *passing over* the task, and `propose_passing_over` does it.
 //!
-//! The task must still run eventually. `earmark_for_claim` takes part in that:
+//! The task must still run eventually. `earmark_for_reservation` takes part in that:
 //!
 //! 1. A GPU becomes free, and the master proposes to grant the task.
 //! 2. The other tasks still have the permits, so the state will reject that grant. But it may reserve the next free
-//!    permits for the task. The code calls this a *claim*, which is unrelated to a claim for a lock.
+//!    permits for the task. The code calls this a *reservation*.
 //! 3. The master learns that the limit holds the task back, and reserves (*earmarks*) the GPU for it. So the GPU is
 //!    still free when the permits return.
 
@@ -65,8 +65,8 @@ impl Master {
     /// the grant. If the task is next in line for the permits, this reserves its resources at the worker of that grant.
     /// Otherwise another task could take them, and the permits would be idle until such resources are free again. No
     /// slot is reserved, because that could stop all other work on a small worker.
-    pub(in crate::master) fn earmark_for_claim(&mut self, id: TaskId) {
-        if let Some(priority) = self.live_tasks.fresh().priority_of_claimant(id)
+    pub(in crate::master) fn earmark_for_reservation(&mut self, id: TaskId) {
+        if let Some(priority) = self.live_tasks.fresh().priority_of_reservation(id)
             && let Some(node) = self.live_tasks.reserved_for(id)
             && let Some(worker) = self.workers.get(&node)
         {

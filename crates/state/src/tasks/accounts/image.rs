@@ -84,7 +84,7 @@ impl Tasks {
             Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),
             Item::LimitedTask(task, limited) => self.restore_limited(task, limited, None),
             Item::SeatedTask(task, limited, order) => self.restore_limited(task, limited, Some(order)),
-            Item::PermitClaim(task) => self.permits.restore_claim(task),
+            Item::PermitClaim(task) => self.permits.restore_reservation(task),
 
             // The facts that decide how long a record or an idempotency key is kept.
             Item::Acknowledged(task) => self.add_acknowledged(task),

@@ -278,8 +278,8 @@ impl WaitingTasks {
     }
 
     /// Returns the priority of a task if the next free permits of its limits are reserved for it (see
-    /// `permits/claims`).
-    pub fn priority_of_claimant(&self, id: TaskId) -> Option<i32> {
+    /// `permits/reservations`).
+    pub fn priority_of_reservation(&self, id: TaskId) -> Option<i32> {
         let (contests, task) = (self.contests.as_ref()?, self.slot_bound.limited.get(&id)?);
         contests.is_next(id, &task.names).then_some(task.priority)
     }

@@ -44,8 +44,8 @@
 //!   meanwhile.
 //! * `several`: a task is first in one queue, but another of its limits is full. It waits `Behind` only that limit, and
 //!   then returns to all its queues as `Collecting`.
-//! * `claims`: a task that keeps missing its turn in the last two cases gets a *claim*, which makes each of its limits
-//!   keep a permit for it.
+//! * `reservations`: a task that keeps missing its turn in the last two cases gets a *reservation*, which makes each of
+//!   its limits keep a permit for it.
 //!
 //! # Invariants
 //!
@@ -57,7 +57,6 @@
 //!   that has just been lowered.
 
 mod account;
-mod claims;
 mod gates;
 mod keys;
 mod lanes;
@@ -67,6 +66,7 @@ mod obstacles;
 mod queue_order;
 mod queues;
 mod recall;
+mod reservations;
 mod several;
 mod standby;
 mod views;
@@ -78,7 +78,6 @@ use imbl::{OrdMap, OrdSet};
 
 use self::account::LimitAccount;
 pub(crate) use self::account::Window;
-use self::claims::LimitClaims;
 use self::gates::Gates;
 use self::lanes::Lanes;
 use self::limited_task::KeyPosition;
@@ -88,6 +87,7 @@ use self::needs::Needs;
 pub(crate) use self::queue_order::QueueOrder;
 use self::queue_order::{QueuePosition, TenantQueues};
 use self::recall::Recalls;
+use self::reservations::Reservations;
 pub(in crate::tasks) use self::standby::Contests;
 use self::standby::Standby;
 use super::Limit;
@@ -136,7 +136,7 @@ pub(in crate::tasks) struct Permits {
     gates: Gates,
     lanes: Lanes,
     standby: Standby,
-    claims: LimitClaims,
+    reservations: Reservations,
     rules: Rules,
     /// The size of the unfinished tasks, in bytes.
     backlog: u64,
@@ -296,12 +296,12 @@ impl Permits {
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
 
-        // A task that could starve has a *claim*, which makes each of its limits keep a permit for it (see `claims`).
-        // Most tasks need their claim only to collect their permits, so it ends here. The exception is a *foremost*
-        // task, one that was put ahead of all others of its priority. It may have been put there because it found a
-        // worker while it had no permits, so it keeps its claim until it starts.
+        // A task that could starve has a *reservation*, which makes each of its limits keep a permit for it (see
+        // `reservations`). Most tasks need their reservation only to collect their permits, so it ends here. The
+        // exception is a *foremost* task, one that was put ahead of all others of its priority. It may have been put
+        // there because it found a worker while it had no permits, so it keeps its reservation until it starts.
         if !position.is_foremost() {
-            self.set_claim(id, false);
+            self.set_reservation(id, false);
         }
 
         // Occasionally raise the priority of the oldest task that this one has overtaken, so that it cannot starve.
@@ -388,13 +388,13 @@ impl Permits {
 
     /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
-        let claims = self.claimants().into_iter().map(Item::PermitClaim);
+        let reservations = self.reservation_holders().into_iter().map(Item::PermitClaim);
         let limit = |(name, account): (Arc<str>, LimitAccount)| Some(Item::Limit(name, account.limit?, account.window));
         let tasks = self.tasks.into_iter().map(|(id, task)| match task.order {
             Some(order) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), order),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
         });
-        self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
+        self.accounts.into_iter().filter_map(limit).chain(tasks).chain(reservations)
     }
 
     /// Moves a task to another stage, without changing its position in the queues.
@@ -413,8 +413,8 @@ impl Permits {
         // `recall` and `gates` index the tasks by stage. Remove the task under its old stage, and add it under the new.
         self.set_indexed(id, &task, before, false);
         self.set_indexed(id, &task, stage, true);
-        if !stage.may_have_claim() {
-            self.set_claim(id, false);
+        if !stage.may_have_reservation() {
+            self.set_reservation(id, false);
         }
         Some((before, task))
     }

@@ -19,7 +19,7 @@ impl Tasks {
         {
             if found.insert(task) {
                 open.extend(self.obstacles(task).into_iter().take(NEEDED_MAX).filter_map(|vertex| match vertex {
-                    Vertex::Task(other) | Vertex::Claimed(_, other) => Some(other),
+                    Vertex::Task(other) | Vertex::Reserved(_, other) => Some(other),
                     Vertex::Key(key) => self.permits.turn_of_key(key),
                     Vertex::Limit(name) => self.permits.last_admitted(name),
                     Vertex::Job(_) => None,

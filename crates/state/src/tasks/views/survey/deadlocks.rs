@@ -75,7 +75,7 @@ pub(in crate::tasks) enum Vertex<'a> {
     /// A limit with one permit reserved for the given task, which is first in its queue and needs other limits, too.
     /// The tasks behind it cannot get that permit, so from their view the given task is one more holder of the limit.
     /// `permits.obstacles` creates this vertex for them.
-    Claimed(&'a str, TaskId),
+    Reserved(&'a str, TaskId),
     /// A `one_per` key, which only one task can have at a time.
     Key(&'a str),
     /// The limit of a job on the number of its running tasks.
@@ -147,9 +147,9 @@ impl Tasks {
                 continue;
             }
             // Returns the waiting tasks that occupy a limit or a job, plus the task with a reserved permit, if any.
-            let holders_of = |held: Vertex<'a>, claimant: Option<TaskId>| {
+            let holders_of = |held: Vertex<'a>, reserved_for: Option<TaskId>| {
                 let waiting = holders.get(&held).into_iter().flatten().copied();
-                Vec::from_iter(waiting.chain(claimant.map(Vertex::Task)))
+                Vec::from_iter(waiting.chain(reserved_for.map(Vertex::Task)))
             };
             // Without a maximum, the capacity is `usize::MAX`, which no number of holders reaches.
             let capacity = |most: Option<u32>| most.map_or(usize::MAX, |most| most as usize);
@@ -161,7 +161,7 @@ impl Tasks {
                 Vertex::Task(task) => (self.obstacles(task), 1),
                 Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
                 Vertex::Limit(name) => (holders_of(vertex, None), capacity_of_limit(name)),
-                Vertex::Claimed(name, task) => (holders_of(Vertex::Limit(name), Some(task)), capacity_of_limit(name)),
+                Vertex::Reserved(name, task) => (holders_of(Vertex::Limit(name), Some(task)), capacity_of_limit(name)),
                 Vertex::Job(job) => (holders_of(vertex, None), capacity(self.jobs.max_running(job))),
             };
             // A vertex with fewer edges than `needed` can make progress, so it stays out of the graph.
@@ -199,7 +199,7 @@ impl Tasks {
     fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
         let cause = cycle.iter().find_map(|vertex| match *vertex {
             Vertex::Task(_) => None,
-            Vertex::Limit(name) | Vertex::Claimed(name, _) => Some(DeadlockCause::Limit(name.into())),
+            Vertex::Limit(name) | Vertex::Reserved(name, _) => Some(DeadlockCause::Limit(name.into())),
             Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
             Vertex::Job(job) => Some(DeadlockCause::Job(self.jobs.name(job).into())),
         });

@@ -179,9 +179,9 @@ impl PermitStage {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
     }
 
-    /// Returns true if a task in this stage may have a *claim*: a limit keeps one permit reserved for the task, because
-    /// it has missed a chance to start and could otherwise starve. This is unrelated to the claims on locks.
-    pub(super) fn may_have_claim(self) -> bool {
+    /// Returns true if a task in this stage may have a *reservation*: a limit keeps one permit reserved for the task,
+    /// because it has missed a chance to start and could otherwise starve.
+    pub(super) fn may_have_reservation(self) -> bool {
         matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
     }
 }

@@ -30,10 +30,10 @@ impl Permits {
             }
             // A head that cannot start leaves the queue, and so blocks no other task. The exception
             // is a *collector*: a task that needs several limits, say `api` and `db`, and would starve if they were
-            // never free together. It stays at the head, and may *claim* `api` while it waits for `db`. The limit then
-            // keeps one permit for it, which this task cannot get.
-            let has_claimed = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
-            has_claimed.then_some(Vertex::Claimed(name, head.task))
+            // never free together. It stays at the head, and may *reserve* `api` while it waits for `db`. The limit
+            // then keeps one permit for it, which this task cannot get.
+            let has_reserved = self.is_collector(head) && self.reservations.get(name) == Some(&head.task);
+            has_reserved.then_some(Vertex::Reserved(name, head.task))
         });
         key.map(Vertex::Key).into_iter().chain(self.names_of(id).map(Vertex::Limit)).chain(blocking_heads).collect()
     }

@@ -79,7 +79,7 @@ impl QueuePosition {
     }
 
     /// Returns true if the position comes before all turns. A task gets this position when it moves up for its age
-    /// (`move_up_overtaken`), or when its limits reserve a permit for it (the *claim* in `next_order`).
+    /// (`move_up_overtaken`), or when its limits reserve a permit for it (the *reservation* in `next_order`).
     pub(super) fn is_foremost(self) -> bool {
         self.turn == 0
     }
@@ -101,8 +101,8 @@ impl Permits {
         task.order?;
         let priority = task.priority;
         // A task that has missed its chance to start, for example because its permits were gone when it found a worker,
-        // has a *claim*: its limits reserve a permit for it. It takes the foremost position.
-        if self.has_claim(id, task) {
+        // has a *reservation*: its limits reserve a permit for it. It takes the foremost position.
+        if self.has_reservation(id, task) {
             return Some(QueueOrder::first(priority));
         }
 

@@ -9,9 +9,9 @@
 //! 2. When `api` has a permit for it, the task **collects** its permits: it returns to its old positions in all its
 //!    queues. If all its limits are free now, it gets the permits.
 //! 3. Otherwise, for example if `database` has become full, the task could move between the queues forever. So it tries
-//!    to *claim* its limits, which succeeds unless an older task has claimed one of them (see `claims`). It then stays
-//!    in all queues, and each limit keeps one permit for it and gives the rest to later tasks. If the claim fails, the
-//!    task goes behind a limit again.
+//!    to *reserve* its limits, which succeeds unless an older task has reserved one of them (see `reservations`). It
+//!    then stays in all queues, and each limit keeps one permit for it and gives the rest to later tasks. If the
+//!    reservation fails, the task goes behind a limit again.
 //!
 //! A rate limit is *used up* if it allows no further start in its current window. That window can last a day, and the
 //! other limits should not keep a permit for that long. So while one of its rates is used up, a task waits behind that
@@ -19,7 +19,8 @@
 //!
 //! # Invariants
 //!
-//! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a claim.
+//! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a
+//!   reservation.
 //! * A task goes behind a limit that is not free for it. So it stays there until that limit or an earlier task changes.
 
 use super::queue_order::QueuePosition;
@@ -31,13 +32,13 @@ impl Permits {
         self.stalled.get_min().copied().filter(|_| self.rules.moves_stalled_tasks())
     }
 
-    /// Moves the first stalled task one step: it goes behind a limit, returns to all its queues, or claims its limits.
-    /// Returns false if no task is stalled.
+    /// Moves the first stalled task one step: it goes behind a limit, returns to all its queues, or reserves its
+    /// limits. Returns false if no task is stalled.
     pub(in crate::tasks) fn move_stalled(&mut self) -> bool {
         let Some(position) = self.next_stalled() else { return false };
 
-        // Step 3: a task that has collected and is still stalled stays in its queues if it can claim its limits.
-        if self.is_collector(position) && self.claim(position.task) {
+        // Step 3: a task that has collected and is still stalled stays in its queues if it can reserve its limits.
+        if self.is_collector(position) && self.reserve_permits(position.task) {
             return true;
         }
 

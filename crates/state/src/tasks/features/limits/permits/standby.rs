@@ -13,8 +13,8 @@
 //! 3. When a GPU is free, the master grants the task. In `end_standby`, it takes free permits, or else the permits of
 //!    the last admitted tasks, unless those have a higher priority. These tasks are *recalled* to the queues.
 //! 4. If it gets no permits, the grant is refused, and the task goes to the front of its queues. It also tries to
-//!    *claim* its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over
-//!    again. The master reserves the resources for it, so that it can use its next permits immediately.
+//!    *reserve* its limits, so that each keeps a permit for it (see `reservations`). With these reservations, it is not
+//!    passed over again. The master reserves the resources for it, so that it can use its next permits immediately.
 //!
 //! A task's `names` are the names of its limits, and its `need` says which workers can run it. Similar tasks, with the
 //! same limits and the same need, form a *lane*. While a task is on standby, its lane is *closed*: the other tasks of
@@ -27,16 +27,16 @@
 //!
 //! # Invariants
 //!
-//! * Every index is derived from the tasks, the limits and the claims.
+//! * Every index is derived from the tasks, the limits and the reservations.
 
 use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use super::claims::LimitClaims;
 use super::queue_order::QueuePosition;
 use super::queues::{first, queue};
 use super::recall::set_membership;
+use super::reservations::Reservations;
 use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
@@ -50,15 +50,15 @@ pub(super) struct Standby {
     contested: OrdSet<Arc<str>>,
 }
 
-/// The master's view of the contested and the claimed limits.
+/// The master's view of the contested and the reserved limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::tasks) struct Contests {
     /// The contested limits.
     limits: OrdSet<Arc<str>>,
     /// The admitted tasks, by limit.
     admitted: OrdSet<(Arc<str>, QueuePosition)>,
-    /// For each claimed limit, the task that has the claim.
-    claims: LimitClaims,
+    /// For each reserved limit, the task that has the reservation.
+    reservations: Reservations,
     /// The tasks that wait for permits, by limit.
     queues: OrdSet<(Arc<str>, QueuePosition)>,
     /// The limits whose rate is used up or nearly so, by the end of their window.
@@ -70,28 +70,34 @@ impl Contests {
     pub(in crate::tasks) fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.limits
             .iter()
-            .flat_map(|name| without_claim(&self.admitted, &self.claims, name))
+            .flat_map(|name| without_reservation(&self.admitted, &self.reservations, name))
             .map(|position| position.task)
     }
 
     /// Returns true if a task gets the next free permits, so that the master should keep resources for it. It must have
-    /// a claim and be first in that queue. It must not wait for a rate limit, because that wait can last a day.
+    /// a reservation and be first in that queue. It must not wait for a rate limit, because that wait can last a day.
     pub(in crate::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
         let is_first_in_queue = |name: &Arc<str>| first(&self.queues, name).is_some_and(|head| head.task == id);
-        names.iter().any(|name| self.claims.get(name) == Some(&id) && is_first_in_queue(name))
+        names.iter().any(|name| self.reservations.get(name) == Some(&id) && is_first_in_queue(name))
             && !self.used_up.iter().any(|(_, name)| names.contains(name))
     }
 }
 
 impl Permits {
-    /// Returns a cheap copy of the contested and the claimed limits, if there are any.
+    /// Returns a cheap copy of the contested and the reserved limits, if there are any.
     pub(in crate::tasks) fn contests(&self) -> Option<Arc<Contests>> {
-        let (contested, claims) = (&self.standby.contested, &self.claims);
-        let has_any = !contested.is_empty() || !claims.is_empty();
+        let (contested, reservations) = (&self.standby.contested, &self.reservations);
+        let has_any = !contested.is_empty() || !reservations.is_empty();
         has_any.then(|| {
             let (admitted, queues, used_up) =
                 (self.recalls.by_limit.clone(), self.queues.clone(), self.used_up.clone());
-            Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), queues, used_up })
+            Arc::new(Contests {
+                limits: contested.clone(),
+                admitted,
+                reservations: reservations.clone(),
+                queues,
+                used_up,
+            })
         })
     }
 
@@ -99,9 +105,13 @@ impl Permits {
         self.tasks.get(&id).is_some_and(|task| task.stage == PermitStage::Standby)
     }
 
-    /// Puts a task on standby, if it is admitted and has no claim.
+    /// Puts a task on standby, if it is admitted and has no reservation.
     pub(in crate::tasks) fn put_on_standby(&mut self, id: TaskId) {
-        if self.tasks.get(&id).is_some_and(|task| task.stage == PermitStage::Admitted && !self.has_claim(id, task)) {
+        if self
+            .tasks
+            .get(&id)
+            .is_some_and(|task| task.stage == PermitStage::Admitted && !self.has_reservation(id, task))
+        {
             self.move_to(id, PermitStage::Standby);
         }
     }
@@ -113,9 +123,9 @@ impl Permits {
         let position = task.position(id);
         let may_start = task.names.iter().all(|name| self.is_available(name, position));
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
-            // Step 4: `enqueue` puts the task back into its queues. It returns alone if it can claim its limits.
+            // Step 4: `enqueue` puts the task back into its queues. It returns alone if it can reserve its limits.
             // Otherwise, similar tasks return with it.
-            let refused = if self.claim(id) { vec![id] } else { self.with_similar_tasks(id, &task) };
+            let refused = if self.reserve_permits(id) { vec![id] } else { self.with_similar_tasks(id, &task) };
             for &id in &refused {
                 self.enqueue(id);
             }
@@ -168,12 +178,13 @@ impl Permits {
     /// others take their places as they start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
         // There are no rivals unless one task can be passed over and another one waits in the queue.
-        let Some((first_admitted, _)) = self.admitted_without_claim(name).next().zip(first(&self.queues, name)) else {
+        let Some((first_admitted, _)) = self.admitted_without_reservation(name).next().zip(first(&self.queues, name))
+        else {
             return false;
         };
         let lane = self.lane_of(first_admitted);
         // `heads` has one waiting task of each lane that is not closed. If there are two, one differs from `lane`.
-        let mut others = self.lanes.heads(name).take(2).chain(self.admitted_without_claim(name).next_back());
+        let mut others = self.lanes.heads(name).take(2).chain(self.admitted_without_reservation(name).next_back());
         // Some tasks have no lane, such as a retry, which may avoid certain workers. Any task is a rival of these.
         lane.is_none() || others.any(|other| self.lane_of(other) != lane)
     }
@@ -189,26 +200,26 @@ impl Permits {
     }
 
     /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one. That is
-    /// the last admitted task without a claim, unless its priority is higher.
+    /// the last admitted task without a reservation, unless its priority is higher.
     fn task_to_displace(&self, name: &Arc<str>, standby: QueuePosition) -> Option<TaskId> {
-        let last = self.admitted_without_claim(name).next_back()?;
+        let last = self.admitted_without_reservation(name).next_back()?;
         // `priority` is wrapped in `Reverse`, so `.0` is the plain priority.
         (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }
 
-    fn admitted_without_claim(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = QueuePosition> {
-        without_claim(&self.recalls.by_limit, &self.claims, name)
+    fn admitted_without_reservation(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = QueuePosition> {
+        without_reservation(&self.recalls.by_limit, &self.reservations, name)
     }
 }
 
-/// Returns the admitted tasks of a limit that have no claim, in the order of its queue.
-fn without_claim(
+/// Returns the admitted tasks of a limit that have no reservation, in the order of its queue.
+fn without_reservation(
     admitted: &OrdSet<(Arc<str>, QueuePosition)>,
-    claims: &LimitClaims,
+    reservations: &Reservations,
     name: &Arc<str>,
 ) -> impl DoubleEndedIterator<Item = QueuePosition> {
-    let claimant = claims.get(name).copied();
-    queue(admitted, name).filter(move |position| Some(position.task) != claimant)
+    let reserved_for = reservations.get(name).copied();
+    queue(admitted, name).filter(move |position| Some(position.task) != reserved_for)
 }
 
 /// The number of tasks that one refused grant sends back to the queues, at most.
