@@ -1,16 +1,16 @@
 //! The pending decisions of one type: the master has made them, but the log has not applied or rejected them yet.
 //!
 //! For example, when a worker reports a result, the master inserts a decision under the task and its fencing token. The
-//! decision is *fresh* until it is *handed out* for a proposal, and it is removed when its entry is applied. If the
-//! proposal is dropped, the decision becomes fresh again.
+//! decision is *unproposed* until it is *handed out* for a proposal, and it is removed when its entry is applied. If
+//! the proposal is dropped, the decision becomes unproposed again.
 //!
 //! # Invariants
 //!
 //! * At most one decision per key is pending. In total, at most [`UNDER_WAY_MAX`] decisions with at most [`BYTES_MAX`]
 //!   bytes are pending.
 //! * A decision is handed out for a proposal once, and again each time that its proposal is dropped.
-//! * `take_fresh` keeps the decisions that are handed out and still pending within [`HANDED_OUT_MAX`] bytes, except
-//!   that a single decision may be larger. `take_all_fresh` ignores this limit.
+//! * `take_unproposed` keeps the decisions that are handed out and still pending within [`HANDED_OUT_MAX`] bytes,
+//!   except that a single decision may be larger. `take_all_unproposed` ignores this limit.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use crate::replica::WAITING_MAX;
 pub(super) struct Decisions<K, V> {
     /// All pending decisions, each with its size in bytes.
     pending: BTreeMap<K, (V, usize)>,
-    fresh: BTreeSet<K>,
+    unproposed: BTreeSet<K>,
     /// The size of all pending decisions, in bytes.
     bytes: usize,
     /// The size of the pending decisions that were handed out, in bytes.
@@ -42,7 +42,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
             Entry::Vacant(entry) if has_room => {
                 entry.insert((value, bytes));
                 self.bytes += bytes;
-                self.fresh.insert(key);
+                self.unproposed.insert(key);
                 true
             }
             _ => false,
@@ -51,10 +51,10 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
 
     /// Removes a decision, because the log has applied or rejected it, or the decision is no longer needed.
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        let was_fresh = self.fresh.remove(key);
+        let was_unproposed = self.unproposed.remove(key);
         let (value, bytes) = self.pending.remove(key)?;
         self.bytes -= bytes;
-        if !was_fresh {
+        if !was_unproposed {
             self.handed_out_bytes -= bytes;
         }
         Some(value)
@@ -62,24 +62,24 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
 
     /// Marks all decisions to be proposed again.
     pub(super) fn forget_proposals(&mut self) {
-        self.fresh = self.pending.keys().copied().collect();
+        self.unproposed = self.pending.keys().copied().collect();
         self.handed_out_bytes = 0;
     }
 
     /// Hands out the decisions that must be proposed, up to [`HANDED_OUT_MAX`] bytes in flight.
-    pub(super) fn take_fresh(&mut self) -> impl Iterator<Item = (K, &V)> {
-        self.take_fresh_within(HANDED_OUT_MAX)
+    pub(super) fn take_unproposed(&mut self) -> impl Iterator<Item = (K, &V)> {
+        self.take_unproposed_within(HANDED_OUT_MAX)
     }
 
     /// Hands out all decisions that must be proposed, whatever their size.
-    pub(super) fn take_all_fresh(&mut self) -> impl Iterator<Item = (K, &V)> {
-        self.take_fresh_within(usize::MAX)
+    pub(super) fn take_all_unproposed(&mut self) -> impl Iterator<Item = (K, &V)> {
+        self.take_unproposed_within(usize::MAX)
     }
 
-    fn take_fresh_within(&mut self, limit: usize) -> impl Iterator<Item = (K, &V)> {
+    fn take_unproposed_within(&mut self, limit: usize) -> impl Iterator<Item = (K, &V)> {
         let mut taken = Vec::new();
-        while let Some((key, bytes)) = self.next_fresh(limit) {
-            self.fresh.pop_first();
+        while let Some((key, bytes)) = self.next_unproposed(limit) {
+            self.unproposed.pop_first();
             self.handed_out_bytes += bytes;
             taken.push(key);
         }
@@ -92,13 +92,13 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     }
 
     /// Returns true if a decision must be proposed and it fits within [`HANDED_OUT_MAX`].
-    pub(super) fn has_fresh(&self) -> bool {
-        self.next_fresh(HANDED_OUT_MAX).is_some()
+    pub(super) fn has_unproposed(&self) -> bool {
+        self.next_unproposed(HANDED_OUT_MAX).is_some()
     }
 
     /// Returns the key and the size of the next decision to hand out.
-    fn next_fresh(&self, limit: usize) -> Option<(K, usize)> {
-        let &key = self.fresh.first()?;
+    fn next_unproposed(&self, limit: usize) -> Option<(K, usize)> {
+        let &key = self.unproposed.first()?;
         let bytes = self.pending.get(&key).map_or(0, |(_, bytes)| *bytes);
         (self.handed_out_bytes == 0 || self.handed_out_bytes + bytes <= limit).then_some((key, bytes))
     }
@@ -106,7 +106,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
 
 impl<K, V> Default for Decisions<K, V> {
     fn default() -> Self {
-        Self { pending: BTreeMap::new(), fresh: BTreeSet::new(), bytes: 0, handed_out_bytes: 0 }
+        Self { pending: BTreeMap::new(), unproposed: BTreeSet::new(), bytes: 0, handed_out_bytes: 0 }
     }
 }
 
@@ -127,8 +127,8 @@ pub(super) const HANDED_OUT_MAX: usize = 2 * 1024 * 1024;
 mod tests {
     use super::*;
 
-    fn fresh(decisions: &mut Decisions<u64, char>) -> Vec<(u64, char)> {
-        decisions.take_fresh().map(|(key, value)| (key, *value)).collect()
+    fn unproposed(decisions: &mut Decisions<u64, char>) -> Vec<(u64, char)> {
+        decisions.take_unproposed().map(|(key, value)| (key, *value)).collect()
     }
 
     #[test]
@@ -136,10 +136,10 @@ mod tests {
         let mut decisions = Decisions::default();
         assert!(decisions.insert(1, 'a'));
         assert!(!decisions.insert(1, 'b'));
-        assert_eq!(fresh(&mut decisions), [(1, 'a')]);
-        assert_eq!(fresh(&mut decisions), []);
+        assert_eq!(unproposed(&mut decisions), [(1, 'a')]);
+        assert_eq!(unproposed(&mut decisions), []);
         decisions.forget_proposals();
-        assert_eq!(fresh(&mut decisions), [(1, 'a')]);
+        assert_eq!(unproposed(&mut decisions), [(1, 'a')]);
         assert_eq!(decisions.remove(&1), Some('a'));
         assert!(decisions.insert(1, 'b'));
     }
@@ -149,7 +149,7 @@ mod tests {
         let mut decisions = Decisions::default();
         decisions.insert(1, 'a');
         decisions.remove(&1);
-        assert_eq!(fresh(&mut decisions), []);
+        assert_eq!(unproposed(&mut decisions), []);
     }
 
     #[test]
@@ -158,18 +158,18 @@ mod tests {
         for key in 0..4 {
             decisions.insert_sized(key, 'a', HANDED_OUT_MAX / 2);
         }
-        assert_eq!(fresh(&mut decisions), [(0, 'a'), (1, 'a')]);
-        assert!(!decisions.has_fresh());
+        assert_eq!(unproposed(&mut decisions), [(0, 'a'), (1, 'a')]);
+        assert!(!decisions.has_unproposed());
         decisions.remove(&0);
-        assert_eq!(fresh(&mut decisions), [(2, 'a')]);
+        assert_eq!(unproposed(&mut decisions), [(2, 'a')]);
         decisions.remove(&3);
         decisions.forget_proposals();
-        assert_eq!(fresh(&mut decisions), [(1, 'a'), (2, 'a')]);
+        assert_eq!(unproposed(&mut decisions), [(1, 'a'), (2, 'a')]);
         decisions.insert_sized(9, 'b', HANDED_OUT_MAX);
         decisions.remove(&1);
-        assert!(!decisions.has_fresh());
+        assert!(!decisions.has_unproposed());
         decisions.remove(&2);
-        assert_eq!(fresh(&mut decisions), [(9, 'b')], "alone it goes");
+        assert_eq!(unproposed(&mut decisions), [(9, 'b')], "alone it goes");
     }
 
     #[test]
@@ -190,6 +190,6 @@ mod tests {
         for key in 0..2 * UNDER_WAY_MAX as u64 {
             decisions.insert(key, 'a');
         }
-        assert_eq!(fresh(&mut decisions).len(), UNDER_WAY_MAX);
+        assert_eq!(unproposed(&mut decisions).len(), UNDER_WAY_MAX);
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! Follow a task whose first attempt fails:
 //!
-//! 1. The task is submitted. Until its first attempt, it is *fresh*. There may be very many fresh tasks, so they stay
-//!    in the queues of the replicated state. The field `fresh` is a copy of these queues that shares their memory, so
-//!    replacing it after each entry costs nothing.
-//! 2. The master *places* the task: it chooses a worker, and proposes a grant (`reserve`). The task stays in `fresh`
-//!    until that entry is applied, so `taken` notes that it must not be placed again.
+//! 1. The task is submitted. Until its first attempt, it is *unattempted*. There may be very many unattempted tasks, so
+//!    they stay in the queues of the replicated state. The field `unattempted` is a copy of these queues that shares
+//!    their memory, so replacing it after each entry costs nothing.
+//! 2. The master *places* the task: it chooses a worker, and proposes a grant (`reserve`). The task stays in
+//!    `unattempted` until that entry is applied, so `taken` notes that it must not be placed again.
 //! 3. The grant is applied (`grant`). From here on, the task is in `attempted`, where it has a `LiveStage`.
 //! 4. The attempt fails (`queue`). The task is `Waiting` during its retry delay, and then `Ready` (`wake`), which means
 //!    that it only needs a worker. Its next grant makes it `Reserved`, and then `Granted`.
@@ -30,8 +30,8 @@
 //!
 //! # Invariants
 //!
-//! * A task is in `attempted` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier
-//!   master granted it, it may be in `unread` first.
+//! * A task is in `attempted` from its first grant until it finishes. Before that, it is in `unattempted`. If an
+//!   earlier master granted it, it may be in `unread` first.
 //! * `ready` contains exactly the ready tasks, by task class. `waiting` contains exactly the waiting tasks.
 //! * Tasks of one class are taken by priority, then by age.
 //! * At most [`TASK_CLASSES_MAX`] classes differ only in the failure history of their tasks, so a placement never
@@ -72,8 +72,8 @@ pub(super) struct LiveTasks {
     /// All tasks for which [`is_suspect`] returns true.
     suspects: BTreeSet<TaskId>,
     /// Tasks without an attempt.
-    fresh: WaitingTasks,
-    /// The tasks in `fresh` that must not be placed now.
+    unattempted: WaitingTasks,
+    /// The tasks in `unattempted` that must not be placed now.
     taken: BTreeMap<TaskId, UnplaceableReason>,
     /// Pending tasks that have had an attempt under an earlier master, and that this one has not read.
     unread: ReturnedTasks,
@@ -142,36 +142,36 @@ pub(super) enum DispatchState {
 impl LiveTasks {
     /// Replaces the queues of the tasks without an attempt by the queues after the last entry. The caller handles the
     /// changes of that entry afterwards. Returns true if an operator has paused or resumed something.
-    pub(super) fn renew_fresh(&mut self, fresh: WaitingTasks) -> bool {
-        let has_changed = self.fresh.pauses() != fresh.pauses();
-        self.fresh = fresh;
+    pub(super) fn renew_unattempted(&mut self, unattempted: WaitingTasks) -> bool {
+        let has_changed = self.unattempted.pauses() != unattempted.pauses();
+        self.unattempted = unattempted;
         has_changed
     }
 
     /// Returns the queues of the tasks without an attempt.
-    pub(super) fn fresh(&self) -> &WaitingTasks {
-        &self.fresh
+    pub(super) fn unattempted(&self) -> &WaitingTasks {
+        &self.unattempted
     }
 
     /// Returns true if a ready task may be granted before its worker has a free slot. Only a first attempt may.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
         let is_first_attempt = !self.attempted.contains_key(&id);
-        shortcuts::may_prefetch(id, is_first_attempt, &self.fresh)
+        shortcuts::may_prefetch(id, is_first_attempt, &self.unattempted)
     }
 
     /// Returns true if a ready task may ask for resources.
     pub(super) fn has_resources(&self) -> bool {
-        self.had_resources || self.fresh.has_resources()
+        self.had_resources || self.unattempted.has_resources()
     }
 
     /// Returns true if a ready task may have resources and a time limit.
     pub(super) fn has_time_limits(&self) -> bool {
-        self.had_time_limits || self.fresh.has_time_limits()
+        self.had_time_limits || self.unattempted.has_time_limits()
     }
 
     /// Returns true if a ready task may have a submitter or a tenant.
     pub(super) fn has_tenants(&self) -> bool {
-        self.had_tenants || self.fresh.has_tenants()
+        self.had_tenants || self.unattempted.has_tenants()
     }
 
     /// Returns the [time limit](Requirements::time_limit) of a ready task.
@@ -181,47 +181,54 @@ impl LiveTasks {
         }
         match self.attempted.get(&id) {
             Some(item) => requirements.time_limit(&item.task.spec),
-            None => self.fresh.queue(requirements)?.time_limit((Reverse(priority), id)),
+            None => self.unattempted.queue(requirements)?.time_limit((Reverse(priority), id)),
         }
     }
 
     /// Returns true if a task is still ready, is not blocked, and its task type is not paused.
     pub(super) fn is_ready(&self, task: &WaitingTask) -> bool {
-        self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
+        self.is_queued(task)
+            && !self.unattempted.is_blocked(task.id)
+            && !self.pauses().is_paused(&task.requirements.kind)
     }
 
     /// Returns true if resources may be set aside for a task: it is ready, or it is blocked.
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
-        (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
+        (self.is_queued(task) || self.unattempted.is_blocked(task.id))
+            && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    /// Returns true if a task is in `ready`, or in a queue of `fresh`. The queues are keyed by priority and id.
+    /// Returns true if a task is in `ready`, or in a queue of `unattempted`. The queues are keyed by priority and id.
     fn is_queued(&self, &WaitingTask { id, priority, ref requirements }: &WaitingTask) -> bool {
         match self.attempted.get(&id) {
             Some(item) => matches!(item.stage, LiveStage::Ready(_)),
-            None => self.fresh.queue(requirements).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
+            None => self.unattempted.queue(requirements).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
         }
     }
 
     /// Returns the first blocked task for each set of requirements.
     pub(super) fn blocked(&self) -> impl Iterator<Item = WaitingTask> {
-        self.fresh.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask { id, priority, requirements })
+        self.unattempted.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask {
+            id,
+            priority,
+            requirements,
+        })
     }
 
     /// Returns the operators' pauses and drains.
     pub(super) fn pauses(&self) -> &Pauses {
-        self.fresh.pauses()
+        self.unattempted.pauses()
     }
 
     /// Returns true if a job has a concurrency limit, or has been stopped.
     pub(super) fn is_limited(&self, job: JobId) -> bool {
         // `room_of` is the number of further tasks that the job may start, and `i64::MAX` stands for no limit.
-        self.fresh.room_of(job) < i64::MAX
+        self.unattempted.room_of(job) < i64::MAX
     }
 
     /// Returns how many further members each job may start, counting the decisions in flight.
     pub(super) fn job_room(&self) -> JobRoom<'_> {
-        JobRoom::new(&self.fresh, &self.members)
+        JobRoom::new(&self.unattempted, &self.members)
     }
 
     /// Stores the pending tasks that had an attempt under an earlier master. [`LiveTasks::read`] adds them in batches.
@@ -293,7 +300,7 @@ impl LiveTasks {
         if self.attempted.contains_key(&id) {
             return self.queue(id, not_before, now);
         }
-        // A fresh task has never left its queue, so only its mark in `taken` changes.
+        // An unattempted task has never left its queue, so only its mark in `taken` changes.
         self.make_placeable(id);
         if not_before > now {
             self.taken.insert(id, UnplaceableReason::Until(not_before));
@@ -468,7 +475,7 @@ impl LiveTasks {
     }
 
     /// Returns the task class of a ready task with these requirements, borrowed from `ready`. A task that is not there,
-    /// such as a fresh one, gets the `plain` class, which avoids no worker.
+    /// such as an unattempted one, gets the `plain` class, which avoids no worker.
     pub(super) fn class_ref_of<'a>(&'a self, id: TaskId, requirements: &'a Requirements) -> TaskClassRef<'a> {
         let Some(AttemptedTask { task, stage: LiveStage::Ready(avoidance) }) = self.item(id) else {
             return TaskClassRef::plain(requirements);

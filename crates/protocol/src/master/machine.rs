@@ -8,10 +8,10 @@
 //!
 //! 1. The `on_` methods record facts. Facts about nodes are handled in the module `sessions`, and facts about tasks in
 //!    `attempts`. A command that the master wants in the log is a *decision*. It is kept in one of the `Decisions`
-//!    fields, where it is *fresh* until it is proposed.
-//! 2. `decide` builds one proposal. `propose_decisions` adds the fresh decisions, and `propose_expiry` adds the expiry
-//!    of whatever is overdue. `propose_placements` adds new grants: a *placement* is one pass that assigns ready tasks
-//!    to workers.
+//!    fields, where it waits until it is proposed.
+//! 2. `decide` builds one proposal. `propose_decisions` adds the unproposed decisions, and `propose_expiry` adds the
+//!    expiry of whatever is overdue. `propose_placements` adds new grants: a *placement* is one pass that assigns ready
+//!    tasks to workers.
 //! 3. `on_change` handles each change that the log has applied. `on_dropped` handles a proposal that was not appended.
 //!
 //! The one shortcut is `on_submitting`, which grants a new task in the same entry that records it.
@@ -181,7 +181,7 @@ impl Master {
         // Take over the pauses and the queues of waiting tasks. `waiting` has the tasks without an attempt so far.
         // `returned` has the others, which `decide` reads in batches.
         master.workers.set_pauses(view.waiting.pauses());
-        master.live_tasks.renew_fresh(view.waiting);
+        master.live_tasks.renew_unattempted(view.waiting);
         master.live_tasks.take_over(view.returned);
 
         // Take over the workers, and the failures that earlier masters have recorded in their offers.
@@ -265,7 +265,7 @@ impl Master {
         self.passed_over.is_current = false;
         // Replace the queues of the tasks without an attempt. The call returns true if a pause or the cluster version
         // has changed.
-        if self.live_tasks.renew_fresh(waiting) {
+        if self.live_tasks.renew_unattempted(waiting) {
             self.workers.set_pauses(self.live_tasks.pauses());
             self.needs_placement = true;
         }
@@ -546,31 +546,32 @@ impl Master {
             Command::Master(MasterCommand::Finish { task, fence, outcome: outcome.clone() })
         };
         if self.may_end_grants(now) {
-            commands.extend(self.finishes.take_all_fresh().map(finish));
+            commands.extend(self.finishes.take_all_unproposed().map(finish));
         } else {
-            commands.extend(self.finishes.take_fresh().map(finish));
+            commands.extend(self.finishes.take_unproposed().map(finish));
         }
         commands.extend(
             self.releases
-                .take_fresh()
+                .take_unproposed()
                 .map(|((task, fence), &cause)| Command::Master(MasterCommand::Release { task, fence, cause })),
         );
 
         let excuses = std::mem::take(&mut self.excuses).into_iter();
         commands.extend(excuses.map(|(task, fence)| Command::Master(MasterCommand::Excuse { task, fence })));
-        let stops = self.stops.take_fresh();
+        let stops = self.stops.take_unproposed();
         commands.extend(stops.map(|((task, fence), ())| Command::Master(MasterCommand::Stopped { task, fence })));
         commands.extend(
             self.endings
-                .take_fresh()
+                .take_unproposed()
                 .map(|(session, begun)| Command::Master(MasterCommand::EndNode { session, begun: begun.clone() })),
         );
-        commands
-            .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
+        commands.extend(
+            self.releasing.take_unproposed().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))),
+        );
 
         // Open or change the sessions of nodes and of external (`outside`) workers.
         let ttl = self.node_ttl(self.workers.nodes());
-        commands.extend(self.openings.take_fresh().map(|(node, opening)| {
+        commands.extend(self.openings.take_unproposed().map(|(node, opening)| {
             let SessionChange { incarnation, offer, outside, .. } = opening.clone();
             let offer = Box::new(offer);
             Command::Master(match outside.map(Box::new) {
@@ -585,10 +586,10 @@ impl Master {
 
     /// Returns true if the next proposal may end grants whose results have already arrived.
     fn may_end_grants(&self, now: Nanos) -> bool {
-        self.releases.has_fresh()
-            || self.endings.has_fresh()
-            || self.releasing.has_fresh()
-            || self.openings.has_fresh()
+        self.releases.has_unproposed()
+            || self.endings.has_unproposed()
+            || self.releasing.has_unproposed()
+            || self.openings.has_unproposed()
             || (self.is_expiry_due(now) && self.workers.expired().next().is_some())
     }
 
@@ -761,13 +762,13 @@ impl Master {
 
     /// Returns true if a decision must be proposed and it fits within the limit of bytes in flight.
     fn has_unproposed(&self) -> bool {
-        self.openings.has_fresh()
-            || self.releases.has_fresh()
+        self.openings.has_unproposed()
+            || self.releases.has_unproposed()
             || !self.excuses.is_empty()
-            || self.finishes.has_fresh()
-            || self.stops.has_fresh()
-            || self.endings.has_fresh()
-            || self.releasing.has_fresh()
+            || self.finishes.has_unproposed()
+            || self.stops.has_unproposed()
+            || self.endings.has_unproposed()
+            || self.releasing.has_unproposed()
     }
 }
 

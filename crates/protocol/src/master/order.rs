@@ -56,7 +56,7 @@ use tenure_state::{QueuePosition, Requirements, TaskQueue};
 #[derive(Clone, Copy)]
 pub(super) enum ReadyTasks<'a> {
     /// Tasks without an attempt. The tasks in the map must not be placed now, and are left out.
-    Fresh(&'a TaskQueue, &'a BTreeMap<TaskId, UnplaceableReason>),
+    Unattempted(&'a TaskQueue, &'a BTreeMap<TaskId, UnplaceableReason>),
     /// Tasks that have had an attempt.
     Returned(&'a BTreeSet<TaskRank>),
 }
@@ -148,7 +148,7 @@ impl<'a> ReadyTasks<'a> {
     /// Returns all tasks.
     pub(super) fn ranks(self) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, unplaceable) => {
+            Self::Unattempted(queue, unplaceable) => {
                 Box::new(queue.iter().filter_map(|&place| rank_if_placeable(place, unplaceable)))
             }
             Self::Returned(ranks) => Box::new(ranks.iter().copied()),
@@ -158,7 +158,7 @@ impl<'a> ReadyTasks<'a> {
     /// Returns the first task.
     fn first(self) -> Option<TaskRank> {
         match self {
-            Self::Fresh(queue, unplaceable) => {
+            Self::Unattempted(queue, unplaceable) => {
                 rank_if_placeable(queue.head()?, unplaceable).or_else(|| self.ranks().next())
             }
             Self::Returned(ranks) => ranks.first().copied(),
@@ -169,7 +169,7 @@ impl<'a> ReadyTasks<'a> {
     /// priorities.
     fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
-            Self::Fresh(queue, unplaceable) => {
+            Self::Unattempted(queue, unplaceable) => {
                 let first = |place: QueuePosition| {
                     let (Reverse(priority), _) = place;
                     rank_if_placeable(place, unplaceable).or_else(|| self.with_priority(priority).next())
@@ -196,7 +196,7 @@ impl<'a> ReadyTasks<'a> {
     /// Returns the tasks from this position in the queue on, without visiting the earlier ones.
     fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, unplaceable) => Box::new(
+            Self::Unattempted(queue, unplaceable) => Box::new(
                 queue.range((Reverse(priority), task)..).filter_map(|&place| rank_if_placeable(place, unplaceable)),
             ),
             Self::Returned(ranks) => Box::new(ranks.range((Reverse(priority), 0, task)..).copied()),
@@ -207,7 +207,7 @@ impl<'a> ReadyTasks<'a> {
     /// left out.
     fn time_limits_after(self, next: NextTask<'a>, live_tasks: &'a LiveTasks) -> TimeLimits<'a> {
         match self {
-            Self::Fresh(queue, _) => Box::new(queue.time_limits_after((Reverse(next.priority), next.task))),
+            Self::Unattempted(queue, _) => Box::new(queue.time_limits_after((Reverse(next.priority), next.task))),
             Self::Returned(_) => {
                 Box::new(self.starting_at(next.priority, next.task).skip(1).map(move |(priority, _, task)| {
                     ((priority, task), live_tasks.time_limit(task, priority.0, next.class.requirements))
@@ -219,7 +219,7 @@ impl<'a> ReadyTasks<'a> {
     fn lowest_priority(self) -> Option<i32> {
         match self {
             // `firsts` yields the first task of each priority, from the lowest priority upwards.
-            Self::Fresh(queue, _) => queue.firsts().next().map(|(Reverse(priority), _)| priority),
+            Self::Unattempted(queue, _) => queue.firsts().next().map(|(Reverse(priority), _)| priority),
             Self::Returned(ranks) => ranks.last().map(|&(Reverse(priority), ..)| priority),
         }
     }

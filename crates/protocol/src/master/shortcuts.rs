@@ -45,8 +45,8 @@ impl Master {
         for command in commands {
             if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
                 && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
-                // `fresh()` has the queues of the tasks that have had no attempt.
-                && may_refill(&granted.options, outcome, self.live_tasks.fresh())
+                // `unattempted()` has the queues of the tasks that have had no attempt.
+                && may_refill(&granted.options, outcome, self.live_tasks.unattempted())
                 && grant.fence == *fence
                 && let Some(worker) = self.workers.get_mut(&grant.node)
             {

@@ -84,7 +84,7 @@ fn a_task_is_placed_without_a_look_at_thousands_of_idle_workers() {
 
     let unserved = (0..Requirements::VISITED_MAX).map(|number| TaskSpec::new(format!("a{number}"), ""));
     let state = state_after(Operation::Submit(unserved.chain([echo(), pinned]).collect()));
-    live_tasks.renew_fresh(state.waiting_tasks());
+    live_tasks.renew_unattempted(state.waiting_tasks());
     let requirements = Requirements::of(&echo());
     let mut candidates =
         Candidates::new(ClusterView { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now });

@@ -12,8 +12,8 @@
 //!
 //! The queues are in two fields of `LiveTasks`, and most functions here combine both:
 //!
-//! * `self.fresh` has the tasks that wait for their first attempt, and has its own search methods. `self.taken` lists
-//!   the tasks in it that must not be placed at the moment.
+//! * `self.unattempted` has the tasks that wait for their first attempt, and has its own search methods. `self.taken`
+//!   lists the tasks in it that must not be placed at the moment.
 //! * `self.ready` has only the tasks that are ready for a further attempt. Its key is the `TaskClass`: the requirements
 //!   and the places that a task avoids. `ready_again` searches it.
 //!
@@ -38,27 +38,26 @@ impl LiveTasks {
     ) -> impl Iterator<Item = (TaskClassRef<'a>, ReadyTasks<'a>)> + use<'a> {
         let offers = offers.iter().copied();
         // A `plain` class has only requirements, because a task without an attempt avoids no place.
-        let fresh =
-            self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(requirements, queue)| {
-                (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken))
+        let unattempted =
+            self.unattempted.for_workers(offers.clone(), tenant).into_iter().map(|(requirements, queue)| {
+                (TaskClassRef::plain(requirements), ReadyTasks::Unattempted(queue, &self.taken))
             });
         let retried = self.ready_again(offers, tenant).into_iter();
-        fresh.chain(retried.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
+        unattempted.chain(retried.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
     }
 
     /// Returns true if a hook may be ready. `self.hooks` lists the classes in `self.ready` whose tasks are hooks.
     pub(in crate::master) fn has_hooks(&self) -> bool {
-        self.fresh.has_hooks() || !self.hooks.is_empty()
+        self.unattempted.has_hooks() || !self.hooks.is_empty()
     }
 
     /// Returns the ready hooks like [`LiveTasks::ready`], for a limited number of task classes.
     pub(in crate::master) fn ready_hooks(&self) -> impl Iterator<Item = (TaskClassRef<'_>, ReadyTasks<'_>)> {
-        let fresh = self
-            .fresh
-            .hooks()
-            .map(|(requirements, queue)| (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken)));
+        let unattempted = self.unattempted.hooks().map(|(requirements, queue)| {
+            (TaskClassRef::plain(requirements), ReadyTasks::Unattempted(queue, &self.taken))
+        });
         let retried = self.hooks.iter().map(|class| (class.to_ref(), ReadyTasks::Returned(&self.ready[class])));
-        let visited = fresh.take(Requirements::VISITED_MAX).chain(retried.take(Requirements::VISITED_MAX));
+        let visited = unattempted.take(Requirements::VISITED_MAX).chain(retried.take(Requirements::VISITED_MAX));
         visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
@@ -76,7 +75,7 @@ impl LiveTasks {
                 .filter(|(class, _)| !class.is_isolated)
                 .map(|(class, _)| &class.requirements)
         };
-        self.fresh.searched_requirements().chain(Requirements::searched(self.ready.len(), seek))
+        self.unattempted.searched_requirements().chain(Requirements::searched(self.ready.len(), seek))
     }
 
     /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
@@ -100,7 +99,7 @@ impl LiveTasks {
             let retried = self.ready.range(begin..).take_while(|(class, _)| !class.is_isolated);
             retried
                 .map(|entry| (&entry.0.requirements, entry))
-                .filter(move |(requirements, _)| self.fresh.may_start(requirements))
+                .filter(move |(requirements, _)| self.unattempted.may_start(requirements))
         };
         // `visit` takes the queues with one prefix from that list, for a limited number of tenants.
         prefixes.flat_map(|prefix| Requirements::visit(prefix, tenant, queues_from)).collect()
@@ -118,13 +117,13 @@ impl LiveTasks {
 
     /// Returns true if any task is in a queue, even if its grant is in flight.
     pub(in crate::master) fn has_queues(&self) -> bool {
-        !self.ready.is_empty() || !self.fresh.is_empty()
+        !self.ready.is_empty() || !self.unattempted.is_empty()
     }
 
     /// Returns true if any task is ready and was not placed.
     pub(in crate::master) fn has_any_ready(&self) -> bool {
-        // Every task in `taken` is also in `fresh`, so a greater length means that some task is not taken.
-        !self.ready.is_empty() || self.fresh.len() > self.taken.len()
+        // Every task in `taken` is also in `unattempted`, so a greater length means that some task is not taken.
+        !self.ready.is_empty() || self.unattempted.len() > self.taken.len()
     }
 
     /// Returns true if tasks with these requirements are ready and were not placed. Their remaining retries do not
@@ -136,9 +135,10 @@ impl LiveTasks {
         // Tasks without a remaining retry have their own queues, so both variants of the requirements are looked up.
         [false, true].into_iter().any(|is_last_try| {
             let requirements = Requirements { is_last_try, ..requirements.clone() };
-            let fresh = self.fresh.queue(&requirements).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
-            let is_fresh = fresh.is_some_and(|tasks| tasks.ranks().next().is_some());
-            is_fresh || self.ready.contains_key(&TaskClass::plain(requirements))
+            let unattempted =
+                self.unattempted.queue(&requirements).map(|queue| ReadyTasks::Unattempted(queue, &self.taken));
+            let has_unattempted = unattempted.is_some_and(|tasks| tasks.ranks().next().is_some());
+            has_unattempted || self.ready.contains_key(&TaskClass::plain(requirements))
         })
     }
 }

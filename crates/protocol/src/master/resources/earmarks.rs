@@ -255,7 +255,7 @@ impl Master {
         // A task with a reservation keeps its earmark until it gets its permits. `priority_of_reservation` is `None`
         // for any other task.
         let has_reservation = |WaitingTask { id, requirements, .. }: &WaitingTask| {
-            cluster.live_tasks.fresh().priority_of_reservation(*id).is_some()
+            cluster.live_tasks.unattempted().priority_of_reservation(*id).is_some()
                 && cluster.workers.earmarks().lacks_permits(*id)
                 && !cluster.live_tasks.pauses().is_paused(&requirements.kind)
         };

@@ -36,9 +36,9 @@ impl Master {
     /// this after it has assigned all tasks that it can.
     pub(in crate::master) fn propose_passing_over(&mut self, commands: &mut Vec<Command>) {
         let PassedOver { proposed, is_current } = &mut self.passed_over;
-        // `fresh` is the master's copy of the state's waiting tasks. The *contested* tasks hold permits that other
-        // tasks could use.
-        let Some(contested) = self.live_tasks.fresh().contested() else {
+        // `unattempted` is the master's copy of the state's waiting tasks. The *contested* tasks hold permits that
+        // other tasks could use.
+        let Some(contested) = self.live_tasks.unattempted().contested() else {
             if !proposed.is_empty() {
                 proposed.clear();
             }
@@ -66,7 +66,7 @@ impl Master {
     /// Otherwise another task could take them, and the permits would be idle until such resources are free again. No
     /// slot is reserved, because that could stop all other work on a small worker.
     pub(in crate::master) fn earmark_for_reservation(&mut self, id: TaskId) {
-        if let Some(priority) = self.live_tasks.fresh().priority_of_reservation(id)
+        if let Some(priority) = self.live_tasks.unattempted().priority_of_reservation(id)
             && let Some(node) = self.live_tasks.reserved_for(id)
             && let Some(worker) = self.workers.get(&node)
         {

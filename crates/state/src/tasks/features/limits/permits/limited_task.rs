@@ -131,13 +131,13 @@ impl LimitedTask {
         }
     }
 
-    /// Fills in the fields that come from the task's record. `is_fresh` is true if the task waits for its first
+    /// Fills in the fields that come from the task's record. `is_unattempted` is true if the task waits for its first
     /// attempt.
-    pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
+    pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_unattempted: bool) {
         // Split the requirements: `self.need` gets only the parts that many tasks share, and the rest go into fields.
         let time_limit = need.time_limit(spec);
         let Requirements { kind, labels, module, resources, submitter, tenant, job, depth, is_last_try, .. } = need;
-        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
+        self.first_try = is_unattempted.then_some(FirstTry { depth, is_last_try, time_limit });
         self.job = job.filter(|_| !self.names.is_empty());
         self.need = Arc::new(Requirements { kind, labels, module, resources, ..Requirements::default() });
         if !submitter.is_empty() {
