@@ -1,8 +1,8 @@
 //! A bundle: tasks that are archived together, share a file, and are removed together.
 //!
-//! A bundle is *open* while it collects finished tasks. When it is full or old enough, it is *sealed*, and the nodes
-//! write its file. It is *stored* once a quorum has that file, and its tasks then leave memory. Until then, the state
-//! holds their encoded parts, the *frames*.
+//! A bundle is *unsealed* while it collects finished tasks. When it is full or old enough, it is *sealed*, and the
+//! nodes write its file. It is *stored* once a quorum has that file, and its tasks then leave memory. Until then, the
+//! state holds their encoded parts, the *frames*.
 //!
 //! Tasks share a bundle only if their retention periods (`keep`) are compatible: see [`Term`].
 
@@ -86,8 +86,8 @@ pub(super) struct Frames {
 }
 
 impl Bundle {
-    /// Returns an empty, open bundle that accepts the task `first`. The caller then adds the task.
-    pub(super) fn open(number: u64, first: &Entrant, now: ClusterTime) -> Self {
+    /// Returns an empty, unsealed bundle that accepts the task `first`. The caller then adds the task.
+    pub(super) fn new(number: u64, first: &Entrant, now: ClusterTime) -> Self {
         Self {
             number,
             phase: BundlePhase::Open { since: now },
@@ -109,14 +109,14 @@ impl Bundle {
         self.number
     }
 
-    /// Returns the name of its file, unless it is still open.
+    /// Returns the name of its file, unless it is still unsealed.
     #[must_use]
     pub fn file(&self) -> Option<FileName> {
         let (BundlePhase::Sealed { digest, .. } | BundlePhase::Stored { digest, .. }) = self.phase else { return None };
         Some(FileName { bundle: self.number, digest, tasks: self.tasks })
     }
 
-    /// Returns its position in the order in which bundles were sealed, counted from one, unless it is still open.
+    /// Returns its position in the order in which bundles were sealed, counted from one, unless it is still unsealed.
     #[must_use]
     pub fn serial(&self) -> Option<u64> {
         let (BundlePhase::Sealed { serial, .. } | BundlePhase::Stored { serial, .. }) = self.phase else { return None };

@@ -2,7 +2,7 @@
 //!
 //! Finished tasks move from memory to disk in *bundles*, each of which is one file. Suppose that `t42` is archived:
 //!
-//! 1. `admit` adds the task (an `Entrant`) to an *open* bundle. The catalog holds its encoded parts, the *frames*.
+//! 1. `admit` adds the task (an `Entrant`) to an *unsealed* bundle. The catalog holds its encoded parts, the *frames*.
 //! 2. `seal` closes the bundle when it is full or old enough. The nodes then write its file.
 //! 3. `release` marks the bundle as *stored* once a quorum has the file, and drops the frames from memory.
 //! 4. The bundle is *guaranteed* until the retention periods of its tasks have passed. After that it is only
@@ -10,9 +10,9 @@
 //!
 //! Throughout, `index` maps `t42` to its bundle. It stores *runs*, which are ranges of consecutive task ids.
 //!
-//! A bundle gets its *number* when it is opened, and its *serial number* when it is sealed. The two orders can differ,
-//! because several bundles are open at a time: tasks with different retention periods need different bundles, and so
-//! does each *team*, which is a prefix with its own quota.
+//! A bundle gets its *number* when it is created, and its *serial number* when it is sealed. The two orders can differ,
+//! because several bundles are unsealed at a time: tasks with different retention periods need different bundles, and
+//! so does each *team*, which is a prefix with its own quota.
 //!
 //! The queries come first in this file, and the changes begin at `admit`. To change a bundle, the code removes it with
 //! `take` and adds it again with `put`. These two keep the sums and the ordered sets up to date.
@@ -49,8 +49,8 @@ pub struct Catalog {
     pub(super) bundles: Table<Bundle>,
     pub(super) frames: Table<Frames>,
     pub(super) index: ArchiveIndex,
-    /// The open bundles, by the time at which they were opened.
-    open: OrdSet<(ClusterTime, u64)>,
+    /// The unsealed bundles, by the time at which they were created.
+    unsealed: OrdSet<(ClusterTime, u64)>,
     /// The sealed bundles, by their serial numbers.
     sealed: OrdSet<(u64, u64)>,
     /// The guaranteed bundles, by the ends of their retention periods.
@@ -199,10 +199,10 @@ impl Catalog {
         earliest(times.map(|due| due.map(|(time, _)| time)))
     }
 
-    /// Returns the open bundle that is sealed next even if it is not full, and the time for that.
+    /// Returns the unsealed bundle that is sealed next even if it is not full, and the time for that.
     pub(super) fn next_seal(&self) -> Option<(ClusterTime, u64)> {
-        let longest = if self.head.settings.mode == ArchiveMode::Eager { OPEN_EAGER } else { OPEN_MAX };
-        self.open.get_min().map(|&(since, number)| (since + longest, number))
+        let longest = if self.head.settings.mode == ArchiveMode::Eager { UNSEALED_EAGER } else { UNSEALED_MAX };
+        self.unsealed.get_min().map(|&(since, number)| (since + longest, number))
     }
 
     /// Returns the bundle that the limits of age and size remove next, and the time for that. The time is zero, which
@@ -218,9 +218,9 @@ impl Catalog {
         self.retained.get_min().filter(|_| self.index.bytes() > quota.0 / 8).map(|(_, number)| *number)
     }
 
-    /// Adds tasks to open bundles, and seals the bundles that are full. `room` is the memory that is left for finished
-    /// tasks. If it is small, bundles are sealed earlier, because open bundles take memory. Each of the prefixes in
-    /// `teams` gets its own bundles.
+    /// Adds tasks to unsealed bundles, and seals the bundles that are full. `room` is the memory that is left for
+    /// finished tasks. If it is small, bundles are sealed earlier, because unsealed bundles take memory. Each of the
+    /// prefixes in `teams` gets its own bundles.
     pub(super) fn admit(&mut self, mut entrants: Vec<Entrant>, room: u64, teams: &PrefixBytes, now: ClusterTime) {
         let bytes_max = (room / 64).clamp(BYTES_MIN, BYTES_MAX);
         if !teams.is_empty() {
@@ -230,7 +230,7 @@ impl Catalog {
         let mut entrants = entrants.into_iter().peekable();
         while let Some(first) = entrants.peek() {
             // Fill one bundle with the next tasks, for as long as it accepts them and has space.
-            let mut bundle = self.take_open_for(first, teams, now);
+            let mut bundle = self.take_unsealed_for(first, teams, now);
             let mut frames = self.frames.remove(&bundle.number).unwrap_or_default();
             let is_full = |bundle: &Bundle| bundle.tasks >= TASKS_MAX || bundle.bytes >= bytes_max;
             while let Some(entrant) = entrants.next_if(|next| bundle.accepts(next, teams)) {
@@ -250,17 +250,18 @@ impl Catalog {
             }
         }
         if !teams.is_empty() {
-            self.limit_open_bytes(OPEN_BUNDLES_MAX as u64 * bytes_max, now);
+            self.limit_unsealed_bytes(UNSEALED_BUNDLES_MAX as u64 * bytes_max, now);
         }
     }
 
-    /// Seals the largest open bundles until the others fit into `limit` bytes. With many teams, there are many open
-    /// bundles.
-    fn limit_open_bytes(&mut self, limit: u64, now: ClusterTime) {
-        let mut open = Vec::from_iter(self.open.iter().map(|(_, number)| (self.bundles[number].bytes, *number)));
-        open.order_by_key(|sized| *sized);
-        let mut total: u64 = open.iter().map(|(bytes, _)| bytes).sum();
-        while let Some((bytes, number)) = open.pop().filter(|_| total > limit) {
+    /// Seals the largest unsealed bundles until the others fit into `limit` bytes. With many teams, there are many
+    /// unsealed bundles.
+    fn limit_unsealed_bytes(&mut self, limit: u64, now: ClusterTime) {
+        let mut unsealed =
+            Vec::from_iter(self.unsealed.iter().map(|(_, number)| (self.bundles[number].bytes, *number)));
+        unsealed.order_by_key(|sized| *sized);
+        let mut total: u64 = unsealed.iter().map(|(bytes, _)| bytes).sum();
+        while let Some((bytes, number)) = unsealed.pop().filter(|_| total > limit) {
             self.seal(number, now);
             total -= bytes;
         }
@@ -292,19 +293,19 @@ impl Catalog {
         }
     }
 
-    /// Removes and returns an open bundle that accepts this task, or creates one.
-    fn take_open_for(&mut self, entrant: &Entrant, teams: &PrefixBytes, now: ClusterTime) -> Bundle {
+    /// Removes and returns an unsealed bundle that accepts this task, or creates one.
+    fn take_unsealed_for(&mut self, entrant: &Entrant, teams: &PrefixBytes, now: ClusterTime) -> Bundle {
         let fits = |number: &u64| self.bundles[number].accepts(entrant, teams);
-        if let Some(number) = self.open.iter().map(|(_, number)| *number).find(fits) {
+        if let Some(number) = self.unsealed.iter().map(|(_, number)| *number).find(fits) {
             return self.take(number);
         }
-        let has_too_many_open = self.open.len() >= OPEN_BUNDLES_MAX + 2 * teams.len();
-        if has_too_many_open && let Some(&(_, oldest)) = self.open.get_min() {
+        let has_too_many_unsealed = self.unsealed.len() >= UNSEALED_BUNDLES_MAX + 2 * teams.len();
+        if has_too_many_unsealed && let Some(&(_, oldest)) = self.unsealed.get_min() {
             self.seal(oldest, now);
         }
         let number = self.head.next_bundle;
         self.edit_head(|head| head.next_bundle += 1);
-        Bundle::open(number, entrant, now)
+        Bundle::new(number, entrant, now)
     }
 
     pub(super) fn seal(&mut self, number: u64, now: ClusterTime) {
@@ -367,7 +368,7 @@ impl Catalog {
         let number = bundle.number;
         self.bytes += bundle.bytes;
         match bundle.phase {
-            BundlePhase::Open { since } => drop(self.open.insert((since, number))),
+            BundlePhase::Open { since } => drop(self.unsealed.insert((since, number))),
             BundlePhase::Sealed { serial, .. } => {
                 self.sealed.insert((serial, number));
                 self.sealed_bytes += bundle.bytes;
@@ -390,7 +391,7 @@ impl Catalog {
         let bundle = self.bundles.remove(&number).expect("the caller has found it");
         self.bytes -= bundle.bytes;
         match bundle.phase {
-            BundlePhase::Open { since } => drop(self.open.remove(&(since, number))),
+            BundlePhase::Open { since } => drop(self.unsealed.remove(&(since, number))),
             BundlePhase::Sealed { serial, .. } => {
                 self.sealed.remove(&(serial, number));
                 self.sealed_bytes -= bundle.bytes;
@@ -430,11 +431,11 @@ const BYTES_MIN: u64 = 64 << 10;
 const DISK_BLOCK_BYTES: u64 = 4 << 10;
 
 /// The time after which a bundle is sealed although it is not full.
-const OPEN_MAX: Duration = Duration::from_secs(600);
-const OPEN_EAGER: Duration = Duration::from_millis(200);
+const UNSEALED_MAX: Duration = Duration::from_secs(600);
+const UNSEALED_EAGER: Duration = Duration::from_millis(200);
 
-/// The number of bundles that are open at a time, for tasks with different retention periods. Each team adds two.
-const OPEN_BUNDLES_MAX: usize = 8;
+/// The number of bundles that are unsealed at a time, for tasks with different retention periods. Each team adds two.
+const UNSEALED_BUNDLES_MAX: usize = 8;
 
 /// The number of sealed bundles at which no further record is archived.
 const SEALED_MAX: usize = 256;

@@ -51,7 +51,7 @@ impl Tasks {
                 }
                 self.remove_bundle(number);
             } else if let Some(number) = due(catalog.next_seal()) {
-                // The bundle has been open for long enough. Once sealed, it takes no more tasks.
+                // The bundle has been unsealed for long enough. Once sealed, it takes no more tasks.
                 catalog.seal(number, time);
             } else {
                 break;
