@@ -6,7 +6,7 @@
 //! reply holds the key. The reply is kept until the operator decides: `retry_dead` puts the message and its key back
 //! into the mailbox, and `remove_dead` lets the reply expire.
 //!
-//! A message in a mailbox is called a *letter*. Its *place* is its sort key there, which equals its id unless it was
+//! A message in a mailbox is called a *letter*. Its *position* is its sort key there, which equals its id unless it was
 //! replayed. Its *note* holds further facts, such as its origin.
 //!
 //! # Invariants
@@ -26,10 +26,10 @@ impl Actors {
     /// Removes the first message from a mailbox after its final failure. The failure is its reply. If no caller or
     /// actor waits for that reply, the message becomes a dead letter.
     pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
-        let Some((place, letter)) = self.letters_of(actor).next() else { return };
+        let Some((position, letter)) = self.letters_of(actor).next() else { return };
         // `once` is the idempotency key, and `keep` is its retention period.
         let NewMessage { body, is_call, once, keep } = letter.message.clone();
-        let (id, failure) = (self.notes.id_at(place), failure.shortened());
+        let (id, failure) = (self.notes.id_at(position), failure.shortened());
         let (origin, is_awaited) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
         // Removes the letter from the mailbox, and stores the failure as its reply.
         self.complete(actor, std::iter::once(LetterContent::Done(Err(failure.clone()))), step);
@@ -57,19 +57,19 @@ impl Actors {
         }
         self.take_dead(kind, id);
         // `grant` takes the next revision, which sorts the letter after all that are in the mailbox.
-        let place = MessageId(step.grant().0);
+        let position = MessageId(step.grant().0);
         if self.rules.has_message_notes() && !is_on(Bug::ReplaysAsNew) {
             // The letter keeps its id, and takes its idempotency key back from the stored reply. Its note records its
-            // new place at the end of the mailbox.
+            // new position at the end of the mailbox.
             let Note { origin, keep, .. } = self.notes.take(id);
             if let Some(Reply { once, until, .. }) = self.take_reply(id) {
                 letter.message.once = once;
                 // If the note has no retention period, the remaining lifetime of the reply takes its place.
                 letter.message.keep = keep.unwrap_or_else(|| until.since(step.time));
             }
-            self.notes.add(id, Note { origin, place: Some(place), ..Note::default() });
+            self.notes.add(id, Note { origin, position: Some(position), ..Note::default() });
         }
-        self.append_at(&actor, place, letter, step);
+        self.append_at(&actor, position, letter, step);
         true
     }
 

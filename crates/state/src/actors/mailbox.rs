@@ -8,15 +8,16 @@
 //! The *stamp* of a mailbox is the revision at which its first letters became ready to run. A host repeats the stamp
 //! in its report, so the state can recognise an outdated report.
 //!
-//! The *place* of a letter is its sort key in the mailbox. It equals the letter's id, except that a replayed letter
-//! keeps its id and gets a new place. A *note* holds further facts about a letter, such as its origin.
+//! The *position* of a letter is its sort key in the mailbox. It equals the letter's id, except that a replayed letter
+//! keeps its id and gets a new position. A *note* holds further facts about a letter, such as its origin.
 //!
 //! A `Step` is the context of the command that is being applied: it has the time, allocates revisions (`grant`), and
 //! collects the changes that are announced.
 //!
 //! # Invariants
 //!
-//! * An actor has a mailbox exactly if it has letters. Their places give their order (H5 in `docs/internals/rules.md`).
+//! * An actor has a mailbox exactly if it has letters. Their positions give their order (H5 in
+//!   `docs/internals/rules.md`).
 //! * A mailbox gets a new stamp whenever its first letter or the state of its actor may have changed (H4).
 
 use std::sync::Arc;
@@ -52,9 +53,9 @@ impl Actors {
         id
     }
 
-    /// Appends a letter at a place that is newer than all others.
-    pub(super) fn append_at(&mut self, actor: &ActorId, place: MessageId, letter: Letter, step: &mut Step<'_>) {
-        self.add_letter(actor, place, letter);
+    /// Appends a letter at a position that is newer than all others.
+    pub(super) fn append_at(&mut self, actor: &ActorId, position: MessageId, letter: Letter, step: &mut Step<'_>) {
+        self.add_letter(actor, position, letter);
         let mailbox = self.mailboxes.get(actor).copied().unwrap_or_else(|| Mailbox::new(stamp(actor, step)));
         self.set_mailbox(actor, Mailbox { len: mailbox.len + 1, ..mailbox });
     }
@@ -70,18 +71,18 @@ impl Actors {
         step: &mut Step<'_>,
     ) {
         let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
-        // Pairs the places of the first letters with their replies.
-        let done: Vec<_> = self.letters_of(actor).map(|(place, _)| place).zip(contents).collect();
+        // Pairs the positions of the first letters with their replies.
+        let done: Vec<_> = self.letters_of(actor).map(|(position, _)| position).zip(contents).collect();
         let len = len - done.len() as u32;
         let mut answers = Vec::new();
-        for (place, content) in done {
-            let id = self.notes.id_at(place);
+        for (position, content) in done {
+            let id = self.notes.id_at(position);
             if let LetterContent::Done(result) = &content
                 && self.waits.awaits_reply(id)
             {
                 answers.push((id, result.clone().map_or_else(AwaitedOutcome::ActorFailed, AwaitedOutcome::Value)));
             }
-            let letter = self.take_letter(actor, place).expect("found above");
+            let letter = self.take_letter(actor, position).expect("found above");
             self.store_reply(actor, id, letter, content, step);
         }
         // Another letter is first now, so `Mailbox::new` resets the counts of failures. An empty mailbox is removed.
@@ -129,14 +130,14 @@ impl Actors {
         step: &mut Step<'_>,
     ) {
         let Some(&Mailbox { len, failures, singly_through, .. }) = self.mailboxes.get(actor) else { return };
-        let Some((place, first)) = self.letters_of(actor).next() else { return };
+        let Some((position, first)) = self.letters_of(actor).next() else { return };
         let Some(pause) = retry.pause(first.message.is_call, &failure, failures) else {
             return self.give_up_first(actor, failure, step);
         };
         if self.rules.has_message_notes() {
             // Record the reason if the cluster has refused the turn, and otherwise clear an earlier reason.
             let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
-            self.notes.set_refusal(place, refusal);
+            self.notes.set_refusal(position, refusal);
         }
         let paused = Mailbox::new(MailboxPhase::Paused(step.time + pause));
         self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });

@@ -53,8 +53,8 @@ impl Actors {
     /// Returns the method of an earlier message: from its body while it is in the mailbox, and otherwise the name that
     /// `keep_method` has stored.
     fn method_of(&self, actor: &ActorId, id: MessageId) -> Option<&str> {
-        // `letters` holds the messages of all mailboxes, by actor and position. `place_of` returns that position.
-        match self.letters.get(&(actor.clone(), self.notes.place_of(id))) {
+        // `letters` holds the messages of all mailboxes, by actor and position. `position_of` returns that position.
+        match self.letters.get(&(actor.clone(), self.notes.position_of(id))) {
             Some(letter) => method_in(&letter.message.body),
             None => self.methods.get(&id).map(|method| &*method.0),
         }

@@ -1,8 +1,8 @@
 //! Notes: additional facts about a message in a mailbox (a *letter*), such as its origin. The encoding of a letter
 //! cannot change, so they are stored separately.
 //!
-//! A letter is stored under its *place*, its sort key in the mailbox. That is usually its id. But a replayed dead
-//! letter keeps its old id and goes to the end of the mailbox, so its note records its new place.
+//! A letter is stored under its *position*, its sort key in the mailbox. That is usually its id. But a replayed dead
+//! letter keeps its old id and goes to the end of the mailbox, so its note records its new position.
 //!
 //! # Invariants
 //!
@@ -34,7 +34,7 @@ pub enum MessageOrigin {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Notes {
     pub(super) rows: Table<Note>,
-    /// The ids of the replayed letters, by their places.
+    /// The ids of the replayed letters, by their positions.
     replayed: OrdMap<MessageId, MessageId>,
 }
 
@@ -42,8 +42,9 @@ pub(super) struct Notes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
     pub(super) origin: MessageOrigin,
-    /// The place of a replayed letter.
-    pub(super) place: Option<MessageId>,
+    /// The position of a replayed letter.
+    #[serde(rename = "place")]
+    pub(super) position: Option<MessageId>,
     /// The time for which the idempotency key of a dead letter stays after its replay or removal.
     pub(super) keep: Option<Duration>,
     /// The reason why the cluster refused to record the letter's last turn, which exceeded a limit. The host is not
@@ -54,34 +55,34 @@ pub(crate) struct Note {
 impl Notes {
     pub(super) fn add(&mut self, id: MessageId, note: Note) {
         if note != Note::default() {
-            self.replayed.extend(note.place.map(|place| (place, id)));
+            self.replayed.extend(note.position.map(|position| (position, id)));
             self.rows.insert(&id, note);
         }
     }
 
     pub(super) fn take(&mut self, id: MessageId) -> Note {
         let note = self.rows.remove(&id).unwrap_or_default();
-        if let Some(place) = note.place {
-            self.replayed.remove(&place);
+        if let Some(position) = note.position {
+            self.replayed.remove(&position);
         }
         note
     }
 
-    /// Records why the cluster has refused the last try of the letter at a place, if it has.
-    pub(super) fn set_refusal(&mut self, place: MessageId, refusal: Option<String>) {
-        let id = self.id_at(place);
+    /// Records why the cluster has refused the last try of the letter at a position, if it has.
+    pub(super) fn set_refusal(&mut self, position: MessageId, refusal: Option<String>) {
+        let id = self.id_at(position);
         let note = self.take(id);
         self.add(id, Note { refusal, ..note });
     }
 
-    /// Returns the id of the letter at a place.
-    pub(super) fn id_at(&self, place: MessageId) -> MessageId {
-        self.replayed.get(&place).copied().unwrap_or(place)
+    /// Returns the id of the letter at a position.
+    pub(super) fn id_at(&self, position: MessageId) -> MessageId {
+        self.replayed.get(&position).copied().unwrap_or(position)
     }
 
-    /// Returns the place of a message in its mailbox, assuming that it is still there.
-    pub(super) fn place_of(&self, id: MessageId) -> MessageId {
-        self.rows.get(&id).and_then(|note| note.place).unwrap_or(id)
+    /// Returns the position of a message in its mailbox, assuming that it is still there.
+    pub(super) fn position_of(&self, id: MessageId) -> MessageId {
+        self.rows.get(&id).and_then(|note| note.position).unwrap_or(id)
     }
 
     pub(super) fn origin_of(&self, id: MessageId) -> MessageOrigin {

@@ -7,8 +7,8 @@
 //! An actor type is identified by the `SetId` of its set of shards. `once` is the idempotency key of a message. A *dead
 //! letter* is a message that has failed permanently.
 //!
-//! A letter is stored under its *place*, its sort key in the mailbox. The place equals the message's id, except for a
-//! replayed dead letter, which keeps its id but goes to the end of the mailbox.
+//! A letter is stored under its *position*, its sort key in the mailbox. The position equals the message's id, except
+//! for a replayed dead letter, which keeps its id but goes to the end of the mailbox.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,16 +142,16 @@ impl Actors {
         }
     }
 
-    pub(super) fn add_letter(&mut self, actor: &ActorId, place: MessageId, letter: Letter) {
-        // The index has the id of the letter, which `id_at` finds for its place.
-        self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), self.notes.id_at(place))));
-        self.letters.insert(&(actor.clone(), place), letter);
+    pub(super) fn add_letter(&mut self, actor: &ActorId, position: MessageId, letter: Letter) {
+        // The index has the id of the letter, which `id_at` finds for its position.
+        self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), self.notes.id_at(position))));
+        self.letters.insert(&(actor.clone(), position), letter);
         self.count(&actor.kind, |counts| counts.waiting += 1);
     }
 
-    pub(super) fn take_letter(&mut self, actor: &ActorId, place: MessageId) -> Option<Letter> {
-        let letter = self.letters.remove(&(actor.clone(), place))?;
-        self.notes.take(self.notes.id_at(place));
+    pub(super) fn take_letter(&mut self, actor: &ActorId, position: MessageId) -> Option<Letter> {
+        let letter = self.letters.remove(&(actor.clone(), position))?;
+        self.notes.take(self.notes.id_at(position));
         if let Some(once) = letter.message.once.clone() {
             self.once.remove(&(actor.clone(), once));
         }
@@ -248,7 +248,7 @@ impl Actors {
         }
     }
 
-    /// Returns the letters of an actor with their places, oldest first.
+    /// Returns the letters of an actor with their positions, oldest first.
     pub(super) fn letters_of<'a>(&'a self, actor: &'a ActorId) -> impl Iterator<Item = (MessageId, &'a Letter)> {
         let rest = self.letters.range((actor.clone(), MessageId(0))..);
         rest.map_while(move |((owner, id), letter)| (owner == actor).then_some((*id, letter)))

@@ -9,9 +9,9 @@
 //! A mailbox gets a *stamp*, the current revision, when its first messages become ready to run. For each shard, a host
 //! names the newest stamp that it has seen, and gets only newer batches.
 //!
-//! A message in a mailbox is called a *letter*. It is stored under its *place*, its sort key in the mailbox, which is
-//! usually its id. But a dead letter that is retried keeps its id and goes to the end of the mailbox. `notes` converts
-//! between the two, with `place_of` and `id_at`.
+//! A message in a mailbox is called a *letter*. It is stored under its *position*, its sort key in the mailbox, which
+//! is usually its id. But a dead letter that is retried keeps its id and goes to the end of the mailbox. `notes`
+//! converts between the two, with `position_of` and `id_at`.
 //!
 //! An actor's `kind` is its actor type. It is also the id of the set of shards of that type, and `rights.shards` says
 //! which host holds each shard. Singletons are handled here, too, as sets with one shard.
@@ -86,7 +86,7 @@ impl State {
             Some(LetterContent::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
             // The call is still in the mailbox.
             Some(LetterContent::Waiting) => ReplyState::Pending,
-            None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
+            None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.position_of(id))) => {
                 ReplyState::Pending
             }
             Some(LetterContent::Owed(_)) | None => ReplyState::Unknown,
@@ -150,12 +150,12 @@ impl Actors {
 
         // Such a suspect gets a batch of its own. So do the letters of a batch that has failed as a whole, in order to
         // find the one that is the cause. `singly_through` is the last of these letters.
-        let is_alone = is_suspect || first.is_some_and(|(place, _)| place <= mailbox.singly_through);
+        let is_alone = is_suspect || first.is_some_and(|(position, _)| position <= mailbox.singly_through);
         let further = letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none());
         let letters = first.into_iter().chain(further);
 
-        let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
-            let id = self.notes.id_at(place);
+        let messages = letters.map(|(position, Letter { message: NewMessage { body, is_call, .. }, .. })| {
+            let id = self.notes.id_at(position);
             ActorMessage {
                 id,
                 body: body.clone(),

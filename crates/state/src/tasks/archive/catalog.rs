@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bundle::{Bundle, BundlePhase, Entrant, Frames};
 use super::eviction::EvictionSweep;
-use super::index::{ArchiveIndex, Place, Run};
+use super::index::{ArchiveIndex, Location, Run};
 use super::{ArchiveMode, ArchiveSettings, ArchiveStats, FileName, Frame};
 use crate::bounds::Quota;
 use crate::digest::{Sum, Tag, fingerprint};
@@ -236,7 +236,7 @@ impl Catalog {
             while let Some(entrant) = entrants.next_if(|next| bundle.accepts(next, teams)) {
                 bundle.add(&entrant, now);
                 let Entrant { task, stage, is_acknowledged, .. } = entrant;
-                self.index.insert(Run::of(task, Place { bundle: bundle.number, stage, is_acknowledged }));
+                self.index.insert(Run::of(task, Location { bundle: bundle.number, stage, is_acknowledged }));
                 entrant.frames.into_iter().for_each(|frame| frames.push(frame));
                 if is_full(&bundle) {
                     break;
@@ -327,15 +327,15 @@ impl Catalog {
     /// Returns the tasks of a bundle, as runs of consecutive ids.
     pub(super) fn runs_of(&self, number: u64) -> Vec<Run> {
         let (first, last) = self.bundles[&number].ids;
-        self.index.runs(first..=last).filter(|run| run.place.bundle == number).collect()
+        self.index.runs(first..=last).filter(|run| run.location.bundle == number).collect()
     }
 
     /// Removes tasks, and the bundles that become empty. The nodes then rewrite the files without these tasks.
     pub(super) fn remove(&mut self, runs: impl IntoIterator<Item = Run>) {
         let mut removed = BTreeMap::<u64, u32>::new();
         for run in runs {
-            self.edit_runs(run.place.bundle, |index| index.remove(run));
-            *removed.entry(run.place.bundle).or_default() += (run.last.0 - run.first.0 + 1) as u32;
+            self.edit_runs(run.location.bundle, |index| index.remove(run));
+            *removed.entry(run.location.bundle).or_default() += (run.last.0 - run.first.0 + 1) as u32;
         }
         // Put back each bundle that still has tasks, without the frames of the removed ones.
         for (number, count) in removed {

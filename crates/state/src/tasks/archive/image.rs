@@ -88,19 +88,19 @@ impl Tasks {
                 catalog.bundle(number).is_some_and(|bundle| !bundle.is_stored())
             }
             ArchiveItem::Run(run) => {
-                // `run.place` has the bundle and the stage that all tasks of the range share. The range must have only
-                // finished tasks of that bundle, and must not cross one of the fixed blocks into which the index
+                // `run.location` has the bundle and the stage that all tasks of the range share. The range must have
+                // only finished tasks of that bundle, and must not cross one of the fixed blocks into which the index
                 // divides the ids. None of its tasks may be in the index already, or still have a record in memory.
                 let ids = run.first..=run.last;
                 let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
                 let is_valid = run.is_within_block()
-                    && run.place.stage.is_final()
+                    && run.location.stage.is_final()
                     && run.last <= self.records.last_id()
-                    && catalog.bundle(run.place.bundle).is_some_and(covers_run)
+                    && catalog.bundle(run.location.bundle).is_some_and(covers_run)
                     && catalog.index.runs(ids.clone()).next().is_none()
                     && self.records.range(ids).next().is_none();
                 if is_valid {
-                    catalog.edit_runs(run.place.bundle, |index| index.insert(run));
+                    catalog.edit_runs(run.location.bundle, |index| index.insert(run));
                 }
                 is_valid
             }

@@ -2,13 +2,13 @@
 //!
 //! Tasks with consecutive ids usually finish together and with the same outcome. So the index stores *runs* of ids,
 //! such as "t1000 to t1999 are done and in bundle 7", and a million tasks need a few hundred kilobytes. The bundle and
-//! the outcome together are the task's *place*.
+//! the outcome together are the task's *location*.
 //!
 //! # Invariants
 //!
 //! * The ids are divided into *blocks* of a fixed size, and a run lies within one block. The runs of a block are
-//!   sorted, and adjacent runs have different places.
-//! * The hash depends only on the place of each task, and not on how the runs came about.
+//!   sorted, and adjacent runs have different locations.
+//! * The hash depends only on the location of each task, and not on how the runs came about.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::digest::{Sum, Tag, fingerprint};
 use crate::split_mix::mix;
 use crate::types::TaskId;
 
-/// The places of all archived tasks.
+/// The locations of all archived tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ArchiveIndex {
     /// The runs of each block, by the number of the block.
@@ -37,24 +37,26 @@ pub(super) struct ArchiveIndex {
 
 /// The facts that the state keeps about an archived task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+#[serde(rename = "Place")]
+pub(crate) struct Location {
     pub(super) bundle: u64,
     pub(super) stage: TaskStage,
     /// True if the task was acknowledged, which allows its early eviction.
     pub(super) is_acknowledged: bool,
 }
 
-/// Tasks with consecutive ids and the same place.
+/// Tasks with consecutive ids and the same location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(super) first: TaskId,
     pub(super) last: TaskId,
-    pub(super) place: Place,
+    #[serde(rename = "place")]
+    pub(super) location: Location,
 }
 
 impl Run {
-    pub(super) fn of(task: TaskId, place: Place) -> Self {
-        Self { first: task, last: task, place }
+    pub(super) fn of(task: TaskId, location: Location) -> Self {
+        Self { first: task, last: task, location }
     }
 
     pub(super) fn ids(self) -> impl DoubleEndedIterator<Item = TaskId> {
@@ -74,14 +76,14 @@ impl Run {
         // The difference telescopes: the end of one part cancels the beginning of the next. The factor is odd, so the
         // multiplication loses no bits.
         let span = mix(self.last.0.wrapping_add(1)).wrapping_sub(mix(self.first.0));
-        span.wrapping_mul(fingerprint(Tag::ArchivePlace, &self.place) | 1)
+        span.wrapping_mul(fingerprint(Tag::ArchivePlace, &self.location) | 1)
     }
 }
 
 impl ArchiveIndex {
-    pub(super) fn get(&self, task: TaskId) -> Option<Place> {
+    pub(super) fn get(&self, task: TaskId) -> Option<Location> {
         let runs = self.blocks.get(&block_of(task))?;
-        runs.get(runs.partition_point(|run| run.last < task)).filter(|run| run.first <= task).map(|run| run.place)
+        runs.get(runs.partition_point(|run| run.last < task)).filter(|run| run.first <= task).map(|run| run.location)
     }
 
     /// Returns the runs that overlap this range of ids, clipped to the range.
@@ -96,7 +98,7 @@ impl ArchiveIndex {
 
     /// Adds a run whose tasks are not in the index.
     pub(super) fn insert(&mut self, run: Run) {
-        self.counts[run.place.stage as usize] += run.len();
+        self.counts[run.location.stage as usize] += run.len();
         self.digest.add(run.digest());
         self.edit(run, |runs| {
             let at = runs.partition_point(|other| other.last < run.first);
@@ -108,7 +110,7 @@ impl ArchiveIndex {
 
     /// Removes a run that the index has, or a part of one.
     pub(super) fn remove(&mut self, part: Run) {
-        self.counts[part.place.stage as usize] -= part.len();
+        self.counts[part.location.stage as usize] -= part.len();
         self.digest.remove(part.digest());
         self.edit(part, |runs| {
             let at = runs.partition_point(|run| run.last < part.first);
@@ -146,7 +148,7 @@ impl ArchiveIndex {
 
     /// Changes the block of a run. The change adds or removes only runs of the same bundle.
     fn edit(&mut self, run: Run, change: impl FnOnce(&mut Vec<Run>)) {
-        let (block, bundle) = (block_of(run.first), run.place.bundle);
+        let (block, bundle) = (block_of(run.first), run.location.bundle);
         // `entry` searches the map several times, so only a new block uses it.
         let runs = match self.blocks.get_mut(&block) {
             Some(runs) => Arc::make_mut(runs),
@@ -170,11 +172,11 @@ impl ArchiveIndex {
     }
 }
 
-/// Merges the run at this position into the previous one, if they are adjacent and have the same place.
+/// Merges the run at this position into the previous one, if they are adjacent and have the same location.
 fn merge_with_previous(runs: &mut Vec<Run>, at: usize) {
     if (1..runs.len()).contains(&at)
         && runs[at - 1].last.next() == runs[at].first
-        && runs[at - 1].place == runs[at].place
+        && runs[at - 1].location == runs[at].location
     {
         runs[at - 1].last = runs.remove(at).last;
     }
@@ -207,13 +209,13 @@ mod tests {
             for _ in 0..400 {
                 let task = TaskId(BLOCK_IDS - 20 + dice.below(40));
                 assert_eq!(index.get(task), model.get(&task).copied());
-                if let Some(place) = model.remove(&task) {
-                    index.remove(Run::of(task, place));
+                if let Some(location) = model.remove(&task) {
+                    index.remove(Run::of(task, location));
                 }
                 if dice.below(4) > 0 {
-                    let place = Place { bundle: dice.below(2), stage: TaskStage::Done, is_acknowledged: false };
-                    model.insert(task, place);
-                    index.insert(Run::of(task, place));
+                    let location = Location { bundle: dice.below(2), stage: TaskStage::Done, is_acknowledged: false };
+                    model.insert(task, location);
+                    index.insert(Run::of(task, location));
                 }
             }
             let ids = TaskId(BLOCK_IDS - 7)..=TaskId(BLOCK_IDS + 9);

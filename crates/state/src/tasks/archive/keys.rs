@@ -16,7 +16,7 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use super::Pressure;
-use super::index::{Place, Run};
+use super::index::{Location, Run};
 use crate::bounds::{MAX_EXPIRED_PER_COMMAND, check_key};
 use crate::digest::Tag;
 use crate::table::{Row, Table};
@@ -113,12 +113,12 @@ impl Tasks {
     /// Acknowledges an archived task. Returns false if it is not archived, or was acknowledged before.
     pub(in crate::tasks) fn acknowledge_archived(&mut self, task: TaskId, pressure: Pressure) -> bool {
         let catalog = &mut self.archive.catalog;
-        let Some(place) = catalog.index.get(task).filter(|place| !place.is_acknowledged) else { return false };
-        // The catalog's index maps each archived task to its `Place`: its bundle, and whether it is acknowledged. It
-        // stores consecutive ids with the same place as one `Run`. This replaces the place of a single task.
-        catalog.edit_runs(place.bundle, |index| {
-            index.remove(Run::of(task, place));
-            index.insert(Run::of(task, Place { is_acknowledged: true, ..place }));
+        let Some(location) = catalog.index.get(task).filter(|location| !location.is_acknowledged) else { return false };
+        // The catalog's index maps each archived task to its `Location`: its bundle, and whether it is acknowledged. It
+        // stores consecutive ids with the same location as one `Run`. This replaces the location of a single task.
+        catalog.edit_runs(location.bundle, |index| {
+            index.remove(Run::of(task, location));
+            index.insert(Run::of(task, Location { is_acknowledged: true, ..location }));
         });
         // If memory is short, the key of an at-least-once task expires early, as in `keep_archived_key`.
         let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);

@@ -12,7 +12,7 @@
 //!
 //! The `Catalog` describes the archive's bundles, and has an index of their tasks. The index stores *runs* of
 //! consecutive ids that are in the same bundle and have the same *stage*, which is a task's state without its data,
-//! such as `Done`. Both are in the run's `place`, so a search can skip a whole run without reading its file.
+//! such as `Done`. Both are in the run's `location`, so a search can skip a whole run without reading its file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -142,17 +142,17 @@ impl ArchiveListing {
     }
 
     /// Returns false if no task of this run of ids can match the search, so that its file need not be read.
-    fn may_match_run(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
+    fn may_match_run(&self, catalog: &Catalog, Run { location, .. }: &Run) -> bool {
         let stages = &self.search.filter.stages;
         // A bundle is *guaranteed* until the retention periods of all its tasks have passed. After that, a dead task in
         // it, such as the failed child of an old workflow, needs no attention and is not listed. It can still be found
         // through its parent, or by a search for an idempotency key or for the tasks that another task has caused
         // (`follows_work`).
         let is_listed =
-            |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead() || self.search.follows_work();
+            |bundle: &super::Bundle| bundle.is_guaranteed || !location.stage.is_dead() || self.search.follows_work();
         // `may_meet` compares the search with a summary of the bundle, such as its task types and its latest end time.
-        (stages.is_empty() || stages.contains(&place.stage))
-            && catalog.bundle(place.bundle).is_some_and(|bundle| is_listed(bundle) && bundle.may_meet(&self.search))
+        (stages.is_empty() || stages.contains(&location.stage))
+            && catalog.bundle(location.bundle).is_some_and(|bundle| is_listed(bundle) && bundle.may_meet(&self.search))
     }
 
     /// Returns true if a task's record matches the search. `roots` asks for tasks without a parent, and `is_of_work`

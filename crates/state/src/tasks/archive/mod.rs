@@ -67,7 +67,7 @@ impl Archive {
     }
 
     pub(in crate::tasks) fn stage(&self, task: TaskId) -> Option<TaskStage> {
-        self.catalog.index.get(task).map(|place| place.stage)
+        self.catalog.index.get(task).map(|location| location.stage)
     }
 
     /// Returns the number of archived tasks that have ended in this stage.

@@ -67,7 +67,7 @@ impl Tasks {
         let bundle = &catalog.bundles[&number];
         // The archive's own retention applies only if the submitters have not chosen a retention period (`keep`).
         let is_retained = !bundle.has_chosen_keep() && now < bundle.last_end + catalog.settings().retention;
-        let is_in_bundle = |task| catalog.index.get(task).is_some_and(|place| place.bundle == number);
+        let is_in_bundle = |task| catalog.index.get(task).is_some_and(|location| location.bundle == number);
         let is_pinned = self.pins.pinned_among(bundle.ids.0..=bundle.ids.1).any(is_in_bundle);
         match (is_pinned, is_retained) {
             (false, false) => self.remove_bundle(number),
@@ -110,7 +110,7 @@ impl Tasks {
 
     /// Removes archived tasks with their idempotency keys, unless a task depends on them. Returns their number.
     pub(in crate::tasks) fn remove_unpinned(&mut self, tasks: BTreeSet<TaskId>) -> u64 {
-        let run_of = |task| self.archive.catalog.index.get(task).map(|place| Run::of(task, place));
+        let run_of = |task| self.archive.catalog.index.get(task).map(|location| Run::of(task, location));
         let runs: Vec<Run> = tasks.into_iter().filter(|task| !self.pins.has(*task)).filter_map(run_of).collect();
         runs.iter().for_each(|run| self.free_archived_key(run.first));
         let count = runs.len() as u64;
