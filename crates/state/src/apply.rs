@@ -28,7 +28,7 @@
 //! says why the data grows, because work that was accepted earlier gets more room than a new request. The result has
 //! the number of `bytes`, and its method `explain` makes a refusal name the quota that is full.
 //!
-//! A `run` is one process (incarnation) of a node, except in `follow_runs`, where it is the task of a schedule. A
+//! A
 //! session is *hosted* by the process in which its client lives.
 
 use std::time::Duration;
@@ -36,7 +36,7 @@ use std::time::Duration;
 use super::bounds::{MAX_ENDED_PER_COMMAND, MAX_EXPIRED_PER_COMMAND, storable};
 use super::clients::RequestAdmission;
 use super::keys::{Keys, WriteContext};
-use super::nodes::NodeRun;
+use super::nodes::WorkerProcess;
 use super::prefix_quotas::Growth;
 use super::tasks::Tasks;
 use super::tasks::features::effects::Metadata;
@@ -172,7 +172,8 @@ impl State {
 
     pub(super) fn register(&mut self, opening: &OpenSession) -> Result<Answer, Refused> {
         self.clients.check(opening)?;
-        let is_outdated = |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, run)| run > host.incarnation);
+        let is_outdated =
+            |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, newest)| newest > host.incarnation);
         if opening.about.host.is_some_and(is_outdated) {
             return Err(Refused::Invalid("the run that hosts the session is over".into()));
         }
@@ -216,9 +217,9 @@ impl State {
     /// Handles evidence of a process's death, which is weaker than proof. Only the client sessions that have asked for
     /// a fast release end now. The others are left to expire (F12 in `docs/internals/rules.md`).
     fn end_released(&mut self, host: Host, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        for (run, session) in self.clients.hosted(host.node) {
+        for (hosted_by, session) in self.clients.hosted(host.node) {
             let accepts_evidence = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
-            if accepts_evidence && run <= host.incarnation {
+            if accepts_evidence && hosted_by <= host.incarnation {
                 self.end_client(session, ClientEnd::Evidence, changes);
             }
         }
@@ -229,8 +230,8 @@ impl State {
     /// Ends the client sessions that lived in older processes of a node. A new process is proof that the older ones are
     /// dead (F12).
     fn end_hosted(&mut self, new: Host, changes: &mut Vec<ClusterChange>) {
-        for (run, session) in self.clients.hosted(new.node) {
-            if run < new.incarnation {
+        for (hosted_by, session) in self.clients.hosted(new.node) {
+            if hosted_by < new.incarnation {
                 self.end_client(session, ClientEnd::Proven, changes);
             }
         }
@@ -426,8 +427,9 @@ impl State {
     /// worker without a session or slots, or a drained one, counts as having no offer.
     fn review_offer(&mut self, node: NodeId) {
         let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
-        let run = session.map(|it| &it.holder).filter(|run| self.has_slots(&run.offer) && !self.is_drained(run));
-        self.tasks.set_offer(node, run.map(|run| &run.offer));
+        let process =
+            session.map(|it| &it.holder).filter(|process| self.has_slots(&process.offer) && !self.is_drained(process));
+        self.tasks.set_offer(node, process.map(|process| &process.offer));
     }
 
     /// Calls [`Self::review_offer`] for all nodes with a session.
@@ -604,14 +606,15 @@ impl State {
         // The arms that return early need no `Void` (see below). The others yield their task, if any, and their result.
         let (task, result) = match command {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
-                let run = NodeRun { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
-                return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
+                let process =
+                    WorkerProcess { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
+                return self.open_node(process, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
             }
             // The session of an external worker. The number of its moves between nodes serves as its incarnation.
             MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
                 let (offer, outside) = ((**offer).clone(), Some((**outside).clone()));
-                let run = NodeRun { node: *worker, incarnation: *moves, offer, outside };
-                return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
+                let process = WorkerProcess { node: *worker, incarnation: *moves, offer, outside };
+                return self.open_outside(process, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
             }
             MasterCommand::EndNode { session, begun } => (None, self.end_leaving_node(*session, begun, changes)),
             MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
@@ -705,9 +708,9 @@ impl State {
         gpus: GpuSet,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
+        let process = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         // The master may have decided before it knew of an operator's order, such as the draining of this worker.
-        self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
+        self.pauses.check_grant(attempt.task, self.is_drained(process), &self.tasks)?;
         // A prefix that is far over its quota gets no new attempts. Despite its name, `is_halted` tests this, and is
         // unrelated to a halted task that awaits a resume.
         let is_prefix_far_over_quota = self.is_halted(attempt.task);
@@ -718,24 +721,31 @@ impl State {
         self.tasks.assign(
             (attempt, gpus),
             session,
-            run.location(),
-            &run.offer,
+            process.location(),
+            &process.offer,
             self.nodes.defaults_of(session),
             step,
         )?;
         // For an external worker, the grant names only the node to which it is connected, so record the worker, too.
-        if run.outside.is_some() {
-            self.tasks
-                .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });
+        if process.outside.is_some() {
+            self.tasks.set_runner(
+                attempt,
+                Runner { worker: process.node, name: process.offer.label.clone(), via: process.location() },
+            );
         }
         Ok(Answer::Ok)
     }
 
-    fn open_node(&mut self, run: NodeRun, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let NodeRun { node, incarnation, .. } = run;
+    fn open_node(
+        &mut self,
+        process: WorkerProcess,
+        ttl: Duration,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        let WorkerProcess { node, incarnation, .. } = process;
         // Refuse an invalid offer or TTL, and a build that cannot read the log of this cluster.
-        self.check_node(&run, ttl)?;
-        self.check_build(&run.offer)?;
+        self.check_node(&process, ttl)?;
+        self.check_build(&process.offer)?;
         // The link to a removed worker may still be open for a moment.
         if self.joins.is_removed(node) {
             return Err(Refused::Invalid("an operator has removed this worker".into()));
@@ -744,7 +754,7 @@ impl State {
         let session = match self.nodes.of_node(node) {
             Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
             Some((session, known)) if known == incarnation || is_on(Bug::RunsShareSessions) => {
-                self.nodes.update(session, self.time, NodeRun { incarnation: known, ..run }, ttl);
+                self.nodes.update(session, self.time, WorkerProcess { incarnation: known, ..process }, ttl);
                 session
             }
             older => {
@@ -754,7 +764,7 @@ impl State {
                 self.end_hosted(Host { node, incarnation }, changes);
                 self.joins.note_return(node, self.time, self.rules());
                 self.revision = self.revision.next();
-                self.nodes.open(self.revision, self.time, run, ttl)
+                self.nodes.open(self.revision, self.time, process, ttl)
             }
         };
         Ok(self.announce_session(node, session, changes))
@@ -794,7 +804,7 @@ impl State {
         cause: impl Fn(Fence) -> ReleaseCause,
         changes: &mut Vec<ClusterChange>,
     ) {
-        let Some(NodeRun { node, offer, outside, .. }) = self.nodes.close(session) else { return };
+        let Some(WorkerProcess { node, offer, outside, .. }) = self.nodes.close(session) else { return };
         changes.push(ClusterChange::NodeEnded { session, node, via: outside.as_ref().map(|outside| outside.via) });
         if outside.is_some() {
             self.pauses.forget_worker(node);

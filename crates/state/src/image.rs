@@ -62,7 +62,7 @@ use super::idempotency::StoredAnswer;
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::migration::OldScheduleRecord;
-use super::nodes::NodeRun;
+use super::nodes::WorkerProcess;
 use super::nodes::defaults::KindDefaults;
 use super::rights::shards::{Cordon, Handovers, LaterTokens, Mismatch, Revocations};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
@@ -491,12 +491,15 @@ impl ImageRestorer {
                 let client = self.client.ok_or(ImageError::Misplaced("an answer without its client"))?;
                 state.clients.restore_reply(client, seq, answer) && state.clients.bytes() <= 2 * MAX_REPLY_BYTES
             }
-            Item::Node { id, ttl, deadline, node, incarnation, offer } => {
-                state.nodes.restore(id, ttl, deadline, NodeRun { node, incarnation, offer: *offer, outside: None })
-            }
+            Item::Node { id, ttl, deadline, node, incarnation, offer } => state.nodes.restore(
+                id,
+                ttl,
+                deadline,
+                WorkerProcess { node, incarnation, offer: *offer, outside: None },
+            ),
             Item::Outside { id, ttl, deadline, worker, moves, offer, outside } => {
-                let run = NodeRun { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
-                state.nodes.restore(id, ttl, deadline, run)
+                let process = WorkerProcess { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
+                state.nodes.restore(id, ttl, deadline, process)
             }
             Item::Runner(..)
             | Item::Checkpoint(..)

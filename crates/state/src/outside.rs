@@ -5,9 +5,10 @@
 //! node. If A fails, the worker *moves*: it continues at node B with the same session, and keeps its attempts. Its
 //! session counts these moves in the field that holds the incarnation of a node.
 //!
-//! The table `State::nodes` has the sessions of both nodes and external workers. The `holder` of each is a `NodeRun`,
-//! called `run` here, which describes one process. For an external worker, `run.node` is the worker's own id,
-//! `run.location()` is the node that it polls, `run.incarnation` is its number of moves, and `run.outside` is set.
+//! The table `State::nodes` has the sessions of both nodes and external workers. The `holder` of each is a
+//! `WorkerProcess`, which describes one process. For an external worker, `process.node` is the worker's own id,
+//! `process.location()` is the node that it polls, `process.incarnation` is its number of moves, and `process.outside`
+//! is set.
 //!
 //! `open_outside` opens and moves a session. Most other methods of `State` here answer queries about workers.
 //!
@@ -23,7 +24,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
-use super::nodes::NodeRun;
+use super::nodes::WorkerProcess;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
 use crate::profile::Profile;
@@ -103,29 +104,29 @@ impl State {
     /// Opens, changes or moves the session of an external worker.
     pub(super) fn open_outside(
         &mut self,
-        run: NodeRun,
+        process: WorkerProcess,
         ttl: Duration,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        self.nodes.check(&run, ttl, self.rules().max_offered())?;
+        self.nodes.check(&process, ttl, self.rules().max_offered())?;
         // The worker's offer names the build of the node that it polls. That build must support the cluster version, or
         // it could not decode the worker's grants (V3 in `docs/internals/rules.md`).
         if self.rules().checks_builds_of_external_workers() {
-            self.check_build(&run.offer)?;
+            self.check_build(&process.offer)?;
         }
-        let worker = run.node;
+        let worker = process.node;
         let session = match self.nodes.of_node(worker) {
-            // `run.incarnation` is the number of moves in the request, and `moves` the number in the session. A request
-            // with fewer moves is outdated. `LAST_MOVE` marks a session from before a restore or a recovery.
-            Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
-                self.tasks.move_attempts(session, run.location());
-                self.nodes.update(session, self.time, run, ttl);
+            // `process.incarnation` is the number of moves in the request, and `moves` the number in the session. A
+            // request with fewer moves is outdated. `LAST_MOVE` marks a session from before a restore or a recovery.
+            Some((session, moves)) if moves <= process.incarnation && moves != LAST_MOVE => {
+                self.tasks.move_attempts(session, process.location());
+                self.nodes.update(session, self.time, process, ttl);
                 session
             }
             // Only a worker that has never moved may open a session.
-            None if run.incarnation == Incarnation(0) => {
+            None if process.incarnation == Incarnation(0) => {
                 self.revision = self.revision.next();
-                self.nodes.open(self.revision, self.time, run, ttl)
+                self.nodes.open(self.revision, self.time, process, ttl)
             }
             _ => return Err(Refused::SessionExpired),
         };
@@ -137,7 +138,7 @@ impl State {
     pub(super) fn abandon_outside(&mut self) {
         let outside = self.nodes.sessions().iter().filter(|(_, session)| session.holder.outside.is_some());
         for (id, Session { ttl, holder, .. }) in outside.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
-            self.nodes.update(id, self.time, NodeRun { incarnation: LAST_MOVE, ..holder }, ttl);
+            self.nodes.update(id, self.time, WorkerProcess { incarnation: LAST_MOVE, ..holder }, ttl);
         }
     }
 
@@ -148,16 +149,17 @@ impl State {
     /// a lost cluster are ignored, because they get no grants.
     #[doc(hidden)]
     pub fn outside_workers_speak(&self, version: Version) -> bool {
-        let runs = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
-        runs.filter(|run| run.outside.is_some() && run.incarnation != LAST_MOVE)
-            .all(|run| run.offer.speaks() >= version || self.does_speak(run.location(), version))
+        let processes = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
+        processes
+            .filter(|process| process.outside.is_some() && process.incarnation != LAST_MOVE)
+            .all(|process| process.offer.speaks() >= version || self.does_speak(process.location(), version))
     }
 
     /// Returns true if an operator has drained this worker, or has drained its node and the worker cannot move.
-    pub(super) fn is_drained(&self, run: &NodeRun) -> bool {
+    pub(super) fn is_drained(&self, process: &WorkerProcess) -> bool {
         let is_bound_to_node = !self.rules().lets_workers_leave_drained_nodes();
-        self.pauses.drains(run.node, run.outside.as_ref())
-            || (is_bound_to_node && self.pauses.is_drained(run.location()))
+        self.pauses.drains(process.node, process.outside.as_ref())
+            || (is_bound_to_node && self.pauses.is_drained(process.location()))
     }
 
     /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its external workers.
@@ -167,17 +169,17 @@ impl State {
         // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
         let mut bytes_left =
             self.rules().max_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
-        for (id, Session { holder: run, .. }) in
+        for (id, Session { holder: process, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {
             // A worker is left out if the node that it polls has no session.
-            let Some(&index) = indexes.get(&run.location()) else { continue };
+            let Some(&index) = indexes.get(&process.location()) else { continue };
             let node = &mut nodes[index];
             node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));
-            if !self.pauses.is_drained(run.node) {
-                node.offer.slots = node.offer.slots.saturating_add(run.offer.slots);
+            if !self.pauses.is_drained(process.node) {
+                node.offer.slots = node.offer.slots.saturating_add(process.offer.slots);
             }
-            for kind in &run.offer.kinds {
+            for kind in &process.offer.kinds {
                 if !node.offer.kinds.contains(kind)
                     && let Some(left) = bytes_left.checked_sub(WorkerOffer::size_of(kind))
                 {

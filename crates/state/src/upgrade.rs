@@ -31,7 +31,7 @@ impl State {
 
     /// Returns the incarnation to which the session of a node belongs.
     #[must_use]
-    pub fn session_run(&self, node: NodeId) -> Option<Incarnation> {
+    pub fn session_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.nodes.of_node(node).map(|(_, incarnation)| incarnation)
     }
 

@@ -129,8 +129,9 @@ impl Replica {
     /// Returns a voter that was replaced during this upgrade and has not returned, and its stand-in. A voter that has a
     /// session and a link again counts like any other node with a session.
     fn awaited_former_voter(&self) -> Option<(NodeId, NodeId)> {
-        let is_back =
-            |node: NodeId| self.state.session_run(node).is_some() && self.known_nodes.linked_run(node).is_some();
+        let is_back = |node: NodeId| {
+            self.state.session_incarnation(node).is_some() && self.known_nodes.linked_incarnation(node).is_some()
+        };
         // The state lists each stand-in with all the former voters that it replaces.
         let stand_ins = self.state.former_voters().iter();
         let mut former = stand_ins.flat_map(|(&stand_in, replaced)| replaced.iter().map(move |&node| (node, stand_in)));
@@ -144,11 +145,12 @@ impl Replica {
         let mut log_holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
         // True if a node's session was opened by the process to which this node has a link.
         let has_current_session = |node: &NodeId| {
-            let run = self.state.session_run(*node);
-            let is_linked_process = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);
+            let run = self.state.session_incarnation(*node);
+            let is_linked_process =
+                run.is_some() && (run == self.known_nodes.linked_incarnation(*node) || *node == self.node);
             is_linked_process || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
         };
-        let has_session = |node: &&NodeId| self.state.session_run(**node).is_some();
+        let has_session = |node: &&NodeId| self.state.session_incarnation(**node).is_some();
         // The number of nodes that speak this version, and the number of all nodes with a session.
         let (speaking, all) = self.state.speakers(version);
         log_holders.all(has_current_session)

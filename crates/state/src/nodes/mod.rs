@@ -1,7 +1,7 @@
 //! Node sessions: the node processes and the external workers that can hold attempts.
 //!
 //! A worker opens such a session through the master, and announces its *offer* in it: its task types, labels, slots and
-//! resources. In the identifiers, a *run* is one process of a worker, and *outside* stands for an external worker.
+//! resources. In the identifiers, *outside* stands for an external worker.
 //!
 //! # Invariants
 //!
@@ -30,7 +30,7 @@ use crate::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, Work
 /// The live node sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Nodes {
-    sessions: Sessions<NodeRun>,
+    sessions: Sessions<WorkerProcess>,
     by_node: OrdMap<NodeId, SessionId>,
     defaults: Table<KindDefaults>,
     /// The totals for the sessions of nodes.
@@ -49,7 +49,7 @@ struct SessionTotals {
 
 /// One process of a node or an external worker, as it described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NodeRun {
+pub(super) struct WorkerProcess {
     /// The node.
     pub(super) node: NodeId,
     /// The node's incarnation. For an external worker, the number of times that it has moved to another node.
@@ -63,25 +63,25 @@ pub(super) struct NodeRun {
 impl Nodes {
     /// Refuses a process with an invalid offer or time to live, or one for which the cluster has no space. The offers
     /// of all nodes together may take `most_offered` bytes.
-    pub(super) fn check(&self, run: &NodeRun, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
-        self.check_within(run, ttl, MAX_NODES, most_offered)
+    pub(super) fn check(&self, process: &WorkerProcess, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
+        self.check_within(process, ttl, MAX_NODES, most_offered)
     }
 
     /// Checks like [`Self::check`], with space for `most_nodes` nodes.
     pub(super) fn check_within(
         &self,
-        run: &NodeRun,
+        process: &WorkerProcess,
         ttl: Duration,
         most_nodes: usize,
         most_offered: usize,
     ) -> Result<(), Refused> {
-        check_offer(&run.offer)?;
+        check_offer(&process.offer)?;
         check_ttl(ttl)?;
-        let known = self.by_node.get(&run.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
-        if known.is_some_and(|known| known.outside.is_some() != run.outside.is_some()) {
-            return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
+        let known = self.by_node.get(&process.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
+        if known.is_some_and(|known| known.outside.is_some() != process.outside.is_some()) {
+            return Err(Refused::Invalid(format!("the id {} is in use", process.node)));
         }
-        let (totals, count_max, most_offered, what) = match &run.outside {
+        let (totals, count_max, most_offered, what) = match &process.outside {
             None => (self.of_nodes, most_nodes, most_offered, "nodes"),
             Some(outside) => {
                 outside.program.check()?;
@@ -91,7 +91,7 @@ impl Nodes {
         if totals.count >= count_max && known.is_none() {
             return Err(Refused::Quota(format!("the cluster is full: it has {count_max} {what}")));
         }
-        if totals.offered - known.map_or(0, |known| known.offer.size()) + run.offer.size() > most_offered {
+        if totals.offered - known.map_or(0, |known| known.offer.size()) + process.offer.size() > most_offered {
             let words = format!("kinds and labels of all {what} may take");
             return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", most_offered >> 10)));
         }
@@ -115,31 +115,37 @@ impl Nodes {
     }
 
     /// Opens a session for a process that has none. The revision becomes the session's id.
-    pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: NodeRun, ttl: Duration) -> SessionId {
-        let (id, node) = (SessionId::from(revision), run.node);
-        self.add_to_totals(id, &run);
-        self.sessions.open(id, ttl, now, run);
+    pub(super) fn open(
+        &mut self,
+        revision: Revision,
+        now: ClusterTime,
+        process: WorkerProcess,
+        ttl: Duration,
+    ) -> SessionId {
+        let (id, node) = (SessionId::from(revision), process.node);
+        self.add_to_totals(id, &process);
+        self.sessions.open(id, ttl, now, process);
         let earlier = self.by_node.insert(node, id);
         assert!(earlier.is_none(), "node {node} has two sessions");
         id
     }
 
     /// Replaces the description of a process that has a session already, and renews the session.
-    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: NodeRun, ttl: Duration) {
+    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, process: WorkerProcess, ttl: Duration) {
         self.sessions.revive(id, ttl, now);
-        self.add_to_totals(id, &run);
+        self.add_to_totals(id, &process);
         let known = self.sessions.holder_mut(id).expect("the caller has found it");
-        let old = std::mem::replace(known, run);
+        let old = std::mem::replace(known, process);
         self.subtract_from_totals(id, &old);
     }
 
     /// Ends a session and returns its process.
-    pub(super) fn close(&mut self, id: SessionId) -> Option<NodeRun> {
-        let run = self.sessions.close(id)?.holder;
-        self.by_node.remove(&run.node);
+    pub(super) fn close(&mut self, id: SessionId) -> Option<WorkerProcess> {
+        let process = self.sessions.close(id)?.holder;
+        self.by_node.remove(&process.node);
         self.defaults.remove(&id);
-        self.subtract_from_totals(id, &run);
-        Some(run)
+        self.subtract_from_totals(id, &process);
+        Some(process)
     }
 
     /// See [`Sessions::renew`].
@@ -154,27 +160,34 @@ impl Nodes {
     }
 
     /// Returns the sessions of the nodes and external workers with greater ids than this, in the order of these ids.
-    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<NodeRun>)> {
+    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<WorkerProcess>)> {
         let ids = self.by_node.range((Bound::Excluded(node), Bound::Unbounded));
         ids.filter_map(|(_, &id)| Some((id, self.sessions.get(id)?)))
     }
 
     /// Adds a session from a snapshot image. Returns false if it is invalid, or contradicts the sessions that exist.
-    pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: NodeRun) -> bool {
-        let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
-        self.add_to_totals(id, &run);
-        let is_first = self.by_node.insert(run.node, id).is_none();
+    pub(super) fn restore(
+        &mut self,
+        id: SessionId,
+        ttl: Duration,
+        deadline: ClusterTime,
+        process: WorkerProcess,
+    ) -> bool {
+        let is_sound =
+            check_offer(&process.offer).is_ok() && process.outside.iter().all(|it| it.program.check().is_ok());
+        self.add_to_totals(id, &process);
+        let is_first = self.by_node.insert(process.node, id).is_none();
         let has_room = self.of_nodes.count <= MAX_NODE_SESSIONS
             && self.of_outside.count <= MAX_OUTSIDE
             && self.of_outside.offered <= MAX_OFFERED_OUTSIDE;
-        self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_sound && is_first && has_room
+        self.sessions.restore(id, Session { ttl, deadline, holder: process }) && is_sound && is_first && has_room
     }
 
     /// Returns all sessions as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let sessions = self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let NodeRun { node, incarnation, offer, outside } = holder;
+            let WorkerProcess { node, incarnation, offer, outside } = holder;
             let offer = Box::new(offer);
             match outside {
                 None => Item::Node { id, ttl, deadline, node, incarnation, offer },
@@ -185,7 +198,7 @@ impl Nodes {
     }
 
     /// Returns the sessions with their deadlines.
-    pub(super) fn sessions(&self) -> &Sessions<NodeRun> {
+    pub(super) fn sessions(&self) -> &Sessions<WorkerProcess> {
         &self.sessions
     }
 
@@ -194,24 +207,24 @@ impl Nodes {
         self.digest.value().wrapping_add(self.sessions.digest().value()).wrapping_add(self.defaults.digest())
     }
 
-    fn add_to_totals(&mut self, id: SessionId, run: &NodeRun) {
-        self.digest.add(run.digest(id));
-        let totals = self.totals_of(run);
-        (totals.count, totals.offered) = (totals.count + 1, totals.offered + run.offer.size());
+    fn add_to_totals(&mut self, id: SessionId, process: &WorkerProcess) {
+        self.digest.add(process.digest(id));
+        let totals = self.totals_of(process);
+        (totals.count, totals.offered) = (totals.count + 1, totals.offered + process.offer.size());
     }
 
-    fn subtract_from_totals(&mut self, id: SessionId, run: &NodeRun) {
-        self.digest.remove(run.digest(id));
-        let totals = self.totals_of(run);
-        (totals.count, totals.offered) = (totals.count - 1, totals.offered - run.offer.size());
+    fn subtract_from_totals(&mut self, id: SessionId, process: &WorkerProcess) {
+        self.digest.remove(process.digest(id));
+        let totals = self.totals_of(process);
+        (totals.count, totals.offered) = (totals.count - 1, totals.offered - process.offer.size());
     }
 
-    fn totals_of(&mut self, run: &NodeRun) -> &mut SessionTotals {
-        if run.outside.is_some() { &mut self.of_outside } else { &mut self.of_nodes }
+    fn totals_of(&mut self, process: &WorkerProcess) -> &mut SessionTotals {
+        if process.outside.is_some() { &mut self.of_outside } else { &mut self.of_nodes }
     }
 }
 
-impl NodeRun {
+impl WorkerProcess {
     /// Returns the node at which its attempts run.
     pub(super) fn location(&self) -> NodeId {
         self.outside.as_ref().map_or(self.node, |outside| outside.via)
@@ -223,16 +236,16 @@ impl NodeRun {
     }
 }
 
-impl Session<NodeRun> {
+impl Session<WorkerProcess> {
     /// Returns the session as the master sees it.
     pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
-        let NodeRun { node, incarnation, offer, outside } = self.holder.clone();
+        let WorkerProcess { node, incarnation, offer, outside } = self.holder.clone();
         NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, outside }
     }
 
     /// Returns the session as users see it.
     pub(super) fn view(&self, id: SessionId, assigned: u32) -> WorkerView {
-        let NodeRun { node, incarnation, ref offer, .. } = self.holder;
+        let WorkerProcess { node, incarnation, ref offer, .. } = self.holder;
         WorkerView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
     }
 }

@@ -15,41 +15,42 @@
 use std::time::Duration;
 
 use crate::bounds::{MAX_NODES, check_labels};
-use crate::nodes::NodeRun;
+use crate::nodes::WorkerProcess;
 use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
 
 impl State {
-    /// Refuses a session for a node's process (`run`) if its offer or its TTL is invalid, or if there is no space.
-    pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
+    /// Refuses a session for a node's process (`process`) if its offer or its TTL is invalid, or if there is no space.
+    pub(crate) fn check_node(&self, process: &WorkerProcess, ttl: Duration) -> Result<(), Refused> {
         if !self.rules().has_modules() {
-            check_labels(run.offer.old_labels().iter())?;
+            check_labels(process.offer.old_labels().iter())?;
         }
         // First try the ordinary limits: `MAX_NODES` sessions, and `most_offered` bytes for all offers together.
-        match self.nodes.check(run, ttl, self.rules().max_offered()) {
+        match self.nodes.check(process, ttl, self.rules().max_offered()) {
             Err(full @ Refused::Quota(_)) if self.rules().reserves_room_for_voters() => {
                 // They are exceeded. Try again with the limits raised. The limit on bytes is at least the present
                 // total, so that a restart with the same offer always fits.
-                let halves = self.reserve_halves(run);
+                let halves = self.reserve_halves(process);
                 let offered_bytes_max = (self.rules().max_offered() + halves * HALF_BYTES).max(self.nodes.offered());
-                self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))
+                self.nodes.check_within(process, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))
             }
             checked => checked,
         }
     }
 
     /// Returns the number of halves of the reserve that this process may use: 0, 1 or 2.
-    fn reserve_halves(&self, run: &NodeRun) -> usize {
+    fn reserve_halves(&self, process: &WorkerProcess) -> usize {
         // The voters that an operator has not excluded, and the nodes that an operator has promoted.
         let wished = self.roster.wished();
-        if wished.contains(&run.node) {
+        if wished.contains(&process.node) {
             return 2;
         }
         let has_session_and_may_vote = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
         let lacks_voters =
             wished.into_iter().filter(has_session_and_may_vote).count() < usize::from(self.roster.target);
         // `is_worker` is true for a node that has joined with a join token, which never gets a vote.
-        let is_barred = run.offer.never_votes || self.is_worker(run.node) || self.roster.excluded.contains(&run.node);
+        let is_barred =
+            process.offer.never_votes || self.is_worker(process.node) || self.roster.excluded.contains(&process.node);
         usize::from(lacks_voters && !is_barred)
     }
 }

@@ -103,7 +103,7 @@ impl Replica {
     /// Records that the link to a node with a session broke. The links of other processes, such as clients, end
     /// routinely, and cause no event.
     pub(in crate::replica) fn observe_broken_link(&mut self, node: NodeId) {
-        if self.state.session_run(node).is_some() {
+        if self.state.session_incarnation(node).is_some() {
             self.observe(Fact::observed("link.lost", "is no longer linked to the node that reports this").node(node));
         }
     }

@@ -111,7 +111,7 @@ impl Replica {
             return;
         }
         let (voters, known_nodes) = (self.voting_nodes(), &self.known_nodes);
-        self.clocks.offsets.retain(|node, _| voters.contains(node) || known_nodes.linked_run(*node).is_some());
+        self.clocks.offsets.retain(|node, _| voters.contains(node) || known_nodes.linked_incarnation(*node).is_some());
         self.review_clocks(now);
 
         let wrong = self.wrong_clocks();
@@ -163,7 +163,7 @@ impl Replica {
         let others = self.clocks.offsets.iter().map(|(node, offset)| (*node, *offset));
         let wrong = [(self.node, own_offset)].into_iter().chain(others).filter(|it| it.1.abs_diff(median) > SKEW_MS);
         wrong
-            .filter(|(node, _)| *node == self.node || self.known_nodes.linked_run(*node).is_some())
+            .filter(|(node, _)| *node == self.node || self.known_nodes.linked_incarnation(*node).is_some())
             .map(|(node, offset)| WrongClock { node, ahead_ms: offset.saturating_sub(median) })
             .take(WRONG_CLOCKS_MAX)
             .collect()

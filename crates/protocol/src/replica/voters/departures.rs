@@ -134,7 +134,7 @@ impl Replica {
         departure: Departure,
         effects: &mut Effects,
     ) {
-        if self.known_nodes.linked_run(from) != Some(incarnation) {
+        if self.known_nodes.linked_incarnation(from) != Some(incarnation) {
             return;
         }
         let (_, known) = self.departures.peers.entry(from).or_insert((incarnation, departure));

@@ -86,7 +86,8 @@ impl Replica {
         }
         let (_, sessions) = self.state.speakers(Version::V12);
         let present = self.known_nodes.links().chain([&self.node]);
-        let are_all_present = present.filter(|node| self.state.session_run(**node).is_some()).count() >= sessions;
+        let are_all_present =
+            present.filter(|node| self.state.session_incarnation(**node).is_some()).count() >= sessions;
         if self.consensus.role() != Role::Follower || self.consensus.leader().is_some() {
             self.histories.awaits_workers = false;
         } else if are_all_present || self.state.version() < Version::V12 {

@@ -20,8 +20,6 @@
 //! 4. `policy::next`, a pure function, chooses a change.
 //! 5. `is_confirmed` delays a change of the voters until majorities of the old and of the new voters have responded.
 //!
-//! In the names `linked_run` and `session_run`, a *run* is one incarnation of a node.
-//!
 //! # Invariants
 //!
 //! * The voters change only after a majority of the old and of the new ones has answered a message that was sent after
@@ -210,7 +208,7 @@ impl KnownNodes {
     }
 
     /// Returns the incarnation of a node to which a link is up.
-    pub(in crate::replica) fn linked_run(&self, node: NodeId) -> Option<Incarnation> {
+    pub(in crate::replica) fn linked_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.links.get(&node).copied()
     }
 
@@ -407,7 +405,7 @@ impl KnownNodes {
         let is_new_to_log = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.
-        let has_current_session = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
+        let has_current_session = |node: &NodeId| state.session_incarnation(*node) == self.linked_incarnation(*node);
         let speaks_version = |node: &NodeId| {
             (state.does_speak(*node, version) && has_current_session(node)) || is_on(Bug::AdmitsOldBuilds)
         };
@@ -430,7 +428,8 @@ impl KnownNodes {
     fn read_offers<'a>(&self, state: &'a State, facts: &mut CheckedNodes<'a>) {
         for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
             // Ignore the session of an earlier process of a linked node.
-            let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
+            let is_current =
+                self.linked_incarnation(node).is_none_or(|run| state.session_incarnation(node) == Some(run));
             let offer = state.announced_by(node).filter(|_| is_current);
             facts.zones.extend(offer.map(|offer| (node, offer.zone())));
             // A learner that is ready for a vote but has no session is barred, too: it may have restarted with

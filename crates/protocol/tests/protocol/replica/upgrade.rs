@@ -169,7 +169,7 @@ fn v3_a_node_that_speaks_less_gets_no_session_and_no_place_in_the_log_after_the_
         fleet.pass(5_000);
         let state = fleet.nodes[&leader].state();
         assert_eq!(state.version(), if is_risen { NEW } else { OLD });
-        let has_session = state.session_run(NodeId(4)) == Some(fleet.disks[&4].incarnation);
+        let has_session = state.session_incarnation(NodeId(4)) == Some(fleet.disks[&4].incarnation);
         let found = (has_session, state.roster().voters.contains(&NodeId(4)));
         assert_eq!(found, (is_admitted, is_admitted), "risen: {is_risen}, builds: {builds:?}");
     }

@@ -147,7 +147,8 @@ impl Town {
             return;
         }
         let (epoch, incarnation, ttl) = (replica.consensus().epoch(), Incarnation(1), Duration::from_secs(3600));
-        let lacks = |node: &NodeId| !self.unannounced.contains(&node.0) && replica.state().session_run(*node).is_none();
+        let lacks =
+            |node: &NodeId| !self.unannounced.contains(&node.0) && replica.state().session_incarnation(*node).is_none();
         let open = |node| MasterCommand::OpenNode { node, incarnation, offer: super::newest_offer().into(), ttl };
         let commands: Vec<_> =
             self.living().into_iter().map(NodeId).filter(lacks).map(open).map(Command::Master).collect();

@@ -8,7 +8,7 @@
 //! 4. The bundle is *guaranteed* until the retention periods of its tasks have passed. After that it is only
 //!    *retained*: the limits on the age and the size of the archive may remove it (`next_removal`).
 //!
-//! Throughout, `index` maps `t42` to its bundle. It stores *runs*, which are ranges of consecutive task ids.
+//! Throughout, `index` maps `t42` to its bundle. It stores *spans*, which are ranges of consecutive task ids.
 //!
 //! A bundle gets its *number* when it is created, and its *serial number* when it is sealed. The two orders can differ,
 //! because several bundles are unsealed at a time: tasks with different retention periods need different bundles, and
@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bundle::{Bundle, BundlePhase, Entrant, Frames};
 use super::eviction::EvictionSweep;
-use super::index::{ArchiveIndex, Location, Run};
+use super::index::{ArchiveIndex, Location, Span};
 use super::{ArchiveMode, ArchiveSettings, ArchiveStats, FileName, Frame};
 use crate::bounds::Quota;
 use crate::digest::{Sum, Tag, fingerprint};
@@ -236,7 +236,7 @@ impl Catalog {
             while let Some(entrant) = entrants.next_if(|next| bundle.accepts(next, teams)) {
                 bundle.add(&entrant, now);
                 let Entrant { task, stage, is_acknowledged, .. } = entrant;
-                self.index.insert(Run::of(task, Location { bundle: bundle.number, stage, is_acknowledged }));
+                self.index.insert(Span::of(task, Location { bundle: bundle.number, stage, is_acknowledged }));
                 entrant.frames.into_iter().for_each(|frame| frames.push(frame));
                 if is_full(&bundle) {
                     break;
@@ -283,9 +283,9 @@ impl Catalog {
         }
     }
 
-    /// Changes the index entries (runs of task ids) of one bundle, and updates the memory that its team is charged for
+    /// Changes the index entries (spans of task ids) of one bundle, and updates the memory that its team is charged for
     /// them.
-    pub(super) fn edit_runs(&mut self, number: u64, change: impl FnOnce(&mut ArchiveIndex)) {
+    pub(super) fn edit_spans(&mut self, number: u64, change: impl FnOnce(&mut ArchiveIndex)) {
         let before = self.index.bytes_of(number);
         change(&mut self.index);
         if let Some(bundle) = self.bundles.get(&number).filter(|bundle| bundle.is_guaranteed) {
@@ -324,18 +324,18 @@ impl Catalog {
         }
     }
 
-    /// Returns the tasks of a bundle, as runs of consecutive ids.
-    pub(super) fn runs_of(&self, number: u64) -> Vec<Run> {
+    /// Returns the tasks of a bundle, as spans of consecutive ids.
+    pub(super) fn spans_of(&self, number: u64) -> Vec<Span> {
         let (first, last) = self.bundles[&number].ids;
-        self.index.runs(first..=last).filter(|run| run.location.bundle == number).collect()
+        self.index.spans(first..=last).filter(|span| span.location.bundle == number).collect()
     }
 
     /// Removes tasks, and the bundles that become empty. The nodes then rewrite the files without these tasks.
-    pub(super) fn remove(&mut self, runs: impl IntoIterator<Item = Run>) {
+    pub(super) fn remove(&mut self, spans: impl IntoIterator<Item = Span>) {
         let mut removed = BTreeMap::<u64, u32>::new();
-        for run in runs {
-            self.edit_runs(run.location.bundle, |index| index.remove(run));
-            *removed.entry(run.location.bundle).or_default() += (run.last.0 - run.first.0 + 1) as u32;
+        for span in spans {
+            self.edit_spans(span.location.bundle, |index| index.remove(span));
+            *removed.entry(span.location.bundle).or_default() += (span.last.0 - span.first.0 + 1) as u32;
         }
         // Put back each bundle that still has tasks, without the frames of the removed ones.
         for (number, count) in removed {

@@ -11,7 +11,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Head;
-use super::index::Run;
+use super::index::Span;
 use super::keys::ArchivedKey;
 use super::teams::Leftover;
 use super::{Archive, Bundle, Frame};
@@ -29,7 +29,7 @@ pub(crate) enum ArchiveItem {
     /// A frame of the bundle with this number.
     Frame(u64, Frame),
     /// An entry of the index: a range of consecutive task ids in one bundle.
-    Run(Run),
+    Run(Span),
     /// The idempotency key of an archived task.
     Key(TaskId, ArchivedKey),
     /// The ids of an archived task's children. Frames use the same encoding as images, and this variant occurs only
@@ -49,10 +49,10 @@ impl Archive {
             .frames
             .into_rows()
             .flat_map(|(number, frames)| frames.list.into_iter().map(move |frame| ArchiveItem::Frame(number, frame)));
-        let runs = catalog.index.into_runs().map(ArchiveItem::Run);
+        let spans = catalog.index.into_spans().map(ArchiveItem::Run);
         let keys = keys.rows.into_rows().map(|(task, key)| ArchiveItem::Key(task, key));
         let leftovers = leftovers.into_rows().map(|(prefix, leftover)| ArchiveItem::Leftover(prefix, leftover));
-        head.into_iter().chain(bundles).chain(frames).chain(runs).chain(keys).chain(leftovers).map(Item::Archive)
+        head.into_iter().chain(bundles).chain(frames).chain(spans).chain(keys).chain(leftovers).map(Item::Archive)
     }
 }
 
@@ -87,20 +87,20 @@ impl Tasks {
                 // The state has frames only for a bundle whose file is not stored yet.
                 catalog.bundle(number).is_some_and(|bundle| !bundle.is_stored())
             }
-            ArchiveItem::Run(run) => {
-                // `run.location` has the bundle and the stage that all tasks of the range share. The range must have
+            ArchiveItem::Run(span) => {
+                // `span.location` has the bundle and the stage that all tasks of the range share. The range must have
                 // only finished tasks of that bundle, and must not cross one of the fixed blocks into which the index
                 // divides the ids. None of its tasks may be in the index already, or still have a record in memory.
-                let ids = run.first..=run.last;
-                let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
-                let is_valid = run.is_within_block()
-                    && run.location.stage.is_final()
-                    && run.last <= self.records.last_id()
-                    && catalog.bundle(run.location.bundle).is_some_and(covers_run)
-                    && catalog.index.runs(ids.clone()).next().is_none()
+                let ids = span.first..=span.last;
+                let covers_span = |bundle: &Bundle| bundle.ids.0 <= span.first && span.last <= bundle.ids.1;
+                let is_valid = span.is_within_block()
+                    && span.location.stage.is_final()
+                    && span.last <= self.records.last_id()
+                    && catalog.bundle(span.location.bundle).is_some_and(covers_span)
+                    && catalog.index.spans(ids.clone()).next().is_none()
                     && self.records.range(ids).next().is_none();
                 if is_valid {
-                    catalog.edit_runs(run.location.bundle, |index| index.insert(run));
+                    catalog.edit_spans(span.location.bundle, |index| index.insert(span));
                 }
                 is_valid
             }

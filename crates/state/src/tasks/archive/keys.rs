@@ -16,7 +16,7 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use super::Pressure;
-use super::index::{Location, Run};
+use super::index::{Location, Span};
 use crate::bounds::{MAX_EXPIRED_PER_COMMAND, check_key};
 use crate::digest::Tag;
 use crate::table::{Row, Table};
@@ -115,10 +115,10 @@ impl Tasks {
         let catalog = &mut self.archive.catalog;
         let Some(location) = catalog.index.get(task).filter(|location| !location.is_acknowledged) else { return false };
         // The catalog's index maps each archived task to its `Location`: its bundle, and whether it is acknowledged. It
-        // stores consecutive ids with the same location as one `Run`. This replaces the location of a single task.
-        catalog.edit_runs(location.bundle, |index| {
-            index.remove(Run::of(task, location));
-            index.insert(Run::of(task, Location { is_acknowledged: true, ..location }));
+        // stores consecutive ids with the same location as one `Span`. This replaces the location of a single task.
+        catalog.edit_spans(location.bundle, |index| {
+            index.remove(Span::of(task, location));
+            index.insert(Span::of(task, Location { is_acknowledged: true, ..location }));
         });
         // If memory is short, the key of an at-least-once task expires early, as in `keep_archived_key`.
         let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);

@@ -10,14 +10,14 @@
 //! 3. If step 1 has stopped at t500, `truncate_after` ends this page there, even if later tasks are in memory. So no
 //!    page skips an archived task. Its cursor, `next`, tells the client to continue after t500.
 //!
-//! The `Catalog` describes the archive's bundles, and has an index of their tasks. The index stores *runs* of
+//! The `Catalog` describes the archive's bundles, and has an index of their tasks. The index stores *spans* of
 //! consecutive ids that are in the same bundle and have the same *stage*, which is a task's state without its data,
-//! such as `Done`. Both are in the run's `location`, so a search can skip a whole run without reading its file.
+//! such as `Done`. Both are in the span's `location`, so a search can skip a whole span without reading its file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::index::Run;
+use super::index::Span;
 use super::reading::ArchiveReader;
 use super::{Catalog, Unavailable};
 use crate::bounds::page_len;
@@ -65,7 +65,7 @@ impl ArchiveListing {
             _ => None,
         };
         let has_wanted_stage = filter.stages.is_empty() || filter.stages.iter().any(has_stage);
-        has_wanted_stage && catalog.index.runs(id_range(self.range, end)).next().is_some()
+        has_wanted_stage && catalog.index.spans(id_range(self.range, end)).next().is_some()
     }
 
     /// Runs the query. For a query without a cursor, it reads on until it has found a task or has reached the end of
@@ -92,8 +92,8 @@ impl ArchiveListing {
         let Some(parent) = search.parent else {
             // Load the candidates from the index, and run the ordinary search on the copy.
             let catalog = reader.state.catalog().clone();
-            let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_match_run(&catalog, run));
-            let last_visited = self.load_matching(reader, runs.flat_map(Run::ids))?;
+            let spans = catalog.index.spans(id_range(*range, None)).filter(|span| self.may_match_span(&catalog, span));
+            let last_visited = self.load_matching(reader, spans.flat_map(Span::ids))?;
             return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), last_visited));
         };
 
@@ -141,8 +141,8 @@ impl ArchiveListing {
         Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
     }
 
-    /// Returns false if no task of this run of ids can match the search, so that its file need not be read.
-    fn may_match_run(&self, catalog: &Catalog, Run { location, .. }: &Run) -> bool {
+    /// Returns false if no task of this span of ids can match the search, so that its file need not be read.
+    fn may_match_span(&self, catalog: &Catalog, Span { location, .. }: &Span) -> bool {
         let stages = &self.search.filter.stages;
         // A bundle is *guaranteed* until the retention periods of all its tasks have passed. After that, a dead task in
         // it, such as the failed child of an old workflow, needs no attention and is not listed. It can still be found

@@ -142,8 +142,8 @@ impl State {
     /// a backup: its files were read later than the state, so they may lack tasks that were removed in between. Returns
     /// the number of tasks that stay nevertheless, because other tasks depend on them.
     pub fn remove_archived_except(&mut self, bundle: u64, kept: &BTreeSet<TaskId>) -> u64 {
-        // The index lists the tasks of a bundle as runs of consecutive ids.
-        let listed = self.catalog().runs_of(bundle).into_iter().flat_map(index::Run::ids);
+        // The index lists the tasks of a bundle as spans of consecutive ids.
+        let listed = self.catalog().spans_of(bundle).into_iter().flat_map(index::Span::ids);
         let removed = BTreeSet::from_iter(listed.filter(|task| !kept.contains(task)));
         // `remove_unpinned` skips the tasks that others depend on, and returns the number that it has removed.
         removed.len() as u64 - self.tasks.remove_unpinned(removed)

@@ -11,7 +11,7 @@
 //!    large.
 //!
 //! The code changes only the *catalog*, the replicated list of bundles, and the nodes then adapt their files. The
-//! catalog's *index* maps each task to its bundle, and stores consecutive task ids as one `Run`.
+//! catalog's *index* maps each task to its bundle, and stores consecutive task ids as one `Span`.
 //!
 //! # Invariants
 //!
@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::index::Run;
+use super::index::Span;
 use crate::bounds::{MAX_FORGOTTEN, Quota, check_size};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
@@ -75,7 +75,7 @@ impl Tasks {
             (true, _) => {
                 catalog.edit(number, |bundle| bundle.term.keep_until = now + PIN_EXTENSION);
                 if !is_retained {
-                    let tasks = catalog.runs_of(number).into_iter().flat_map(Run::ids);
+                    let tasks = catalog.spans_of(number).into_iter().flat_map(Span::ids);
                     self.remove_unpinned(tasks.collect());
                 }
             }
@@ -84,7 +84,7 @@ impl Tasks {
 
     fn remove_bundle(&mut self, number: u64) {
         let catalog = &mut self.archive.catalog;
-        catalog.remove(catalog.runs_of(number));
+        catalog.remove(catalog.spans_of(number));
         // Removing all its tasks has removed the bundle, too, unless it counts tasks that the index lacks. Only a
         // damaged snapshot can cause that. The bundle and any content that it still has in memory are then dropped.
         if catalog.bundles.contains_key(&number) {
@@ -110,11 +110,11 @@ impl Tasks {
 
     /// Removes archived tasks with their idempotency keys, unless a task depends on them. Returns their number.
     pub(in crate::tasks) fn remove_unpinned(&mut self, tasks: BTreeSet<TaskId>) -> u64 {
-        let run_of = |task| self.archive.catalog.index.get(task).map(|location| Run::of(task, location));
-        let runs: Vec<Run> = tasks.into_iter().filter(|task| !self.pins.has(*task)).filter_map(run_of).collect();
-        runs.iter().for_each(|run| self.free_archived_key(run.first));
-        let count = runs.len() as u64;
-        self.archive.catalog.remove(runs);
+        let span_of = |task| self.archive.catalog.index.get(task).map(|location| Span::of(task, location));
+        let spans: Vec<Span> = tasks.into_iter().filter(|task| !self.pins.has(*task)).filter_map(span_of).collect();
+        spans.iter().for_each(|span| self.free_archived_key(span.first));
+        let count = spans.len() as u64;
+        self.archive.catalog.remove(spans);
         count
     }
 }

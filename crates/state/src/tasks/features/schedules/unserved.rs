@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::ticks::TickBlocker;
 use super::{DueDates, ScheduleRecord};
-use crate::nodes::NodeRun;
+use crate::nodes::WorkerProcess;
 use crate::tasks::views::survey::VISITED_MAX;
 use crate::types::TaskId;
 use crate::{ClusterChange, FailureNotice, State, TaskStage};
@@ -78,8 +78,9 @@ impl State {
         }
         let need = self.tasks.records[&task].record().requirements();
         // An external worker (`outside`) counts even without slots, because it offers none while it is too busy to
-        // poll. A `NodeRun` describes the process that holds a session.
-        let takes_tasks = |it: &NodeRun| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
+        // poll. A `WorkerProcess` describes the process that holds a session.
+        let takes_tasks =
+            |it: &WorkerProcess| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
         let mut workers = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
         !self.pauses.is_paused(&need.kind) && !workers.any(|it| need.is_met_by(&it.offer) && takes_tasks(it))
     }
