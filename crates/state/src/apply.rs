@@ -28,8 +28,7 @@
 //! says why the data grows, because work that was accepted earlier gets more room than a new request. The result has
 //! the number of `bytes`, and its method `explain` makes a refusal name the quota that is full.
 //!
-//! A
-//! session is *hosted* by the process in which its client lives.
+//! A session is *hosted* by the process in which its client lives.
 
 use std::time::Duration;
 

@@ -7,8 +7,8 @@
 //! * A *request* goes from the machine to the driver. It is an `Effect::Request`, and ends with `Input::Response`.
 //!
 //! For example, when an attempt has written an output, the driver calls with `Input::Written`. The machine requests
-//! `Put` to copy the file to a voter, and replies to the call when that has succeeded. This second place of a file is
-//! its *partner*: another node, or the *store*, the shared directory or bucket for outputs.
+//! `Put` to copy the file to a voter, and replies to the call when that has succeeded. This second location of a file
+//! is its *partner*: another node, or the *store*, the shared directory or bucket for outputs.
 //!
 //! A `FileId` is the name of a file, and a `FileRef` adds its length and hash. An `Intent` tells another node whether
 //! the caller only looks for files, wants a partner for them, or is leaving. A node that leaves *hands over* its files:
@@ -43,7 +43,7 @@ pub enum Input {
         response: Response,
     },
     /// An attempt has ended, or a client has completed an upload. The reply says that the outcome may be reported: each
-    /// file has a second place, or none could be found (O1 in `docs/internals/rules.md`).
+    /// file has a second location, or none could be found (O1 in `docs/internals/rules.md`).
     Written {
         /// The call.
         call: CallId,
@@ -74,7 +74,7 @@ pub enum Input {
     },
     /// The driver has carried out an [`Effect::DeleteCopy`].
     Deleted(FileId),
-    /// A reader has found no place that has an output of this task.
+    /// A reader has found no location that has an output of this task.
     Missed(TaskId),
     /// An output or a copy lacks disk space.
     Shortage,
@@ -267,7 +267,7 @@ pub enum Response {
         /// The ends of the logs of failed attempts.
         failed: Vec<FileId>,
     },
-    /// The place at which a node has each file.
+    /// The location at which a node has each file.
     Locations(Vec<FileLocation>),
     /// The nodes that have responded and are not leaving.
     Staying(BTreeSet<NodeId>),

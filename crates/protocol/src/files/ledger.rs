@@ -1,9 +1,9 @@
 //! The ledger: the files that a node must keep, each with its partner. It is only in memory, and the periodic sweeps of
 //! the disk rebuild it.
 //!
-//! A file's *partner* is its second place: a process of another node, or the shared store. A *retry* is the next try to
-//! find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for `Pair`, it only
-//! has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
+//! A file's *partner* is its second location: a process of another node, or the shared store. A *retry* is the next try
+//! to find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for `Pair`, it
+//! only has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
 //!
 //! Suppose that this node has stored a large output. `enter` adds it to the ledger, and schedules a retry. When another
 //! node has a copy, `pair` records that partner and cancels the retry. If the partner is lost, `dismiss` unpairs all
@@ -43,7 +43,7 @@ pub(super) struct Ledger {
     damaged: BTreeSet<FileId>,
 }
 
-/// The second place of a file.
+/// The second location of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Partner {
     Node(PeerProcess),

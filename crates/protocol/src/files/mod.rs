@@ -3,9 +3,9 @@
 //!
 //! Suppose that a command on node A prints more than fits into its result. The output becomes a file on A's disk, and
 //! the replicated state knows only its length and its hash. If A were lost, the output would be lost with it. So A
-//! sends the file to a second place before it reports the result: to the shared store if there is one, or else to a
-//! voter. That place is the file's *partner*. Each of the two nodes then watches the other, and finds a new partner if
-//! the other one is lost. When the record of the task expires, both delete the file.
+//! sends the file to a second location before it reports the result: to the shared store if there is one, or else to a
+//! voter. That location is the file's *partner*. Each of the two nodes then watches the other, and finds a new partner
+//! if the other one is lost. When the record of the task expires, both delete the file.
 //!
 //! [`FileReplica`] makes all of these decisions: what to copy and where, what to repair, what to hand over before the
 //! node leaves, what may be evicted or deleted, and what is lost. It never sees the bytes of a file. It emits a
@@ -59,7 +59,7 @@ pub use self::types::{
 pub use self::voters::{VoterDetails, VoterFacts};
 use crate::{Nanos, NodeId, TaskId};
 
-/// The files of one node, and their copies at other places.
+/// The files of one node, and their copies at other locations.
 pub struct FileReplica {
     /// The state that all activities share, such as the ledger.
     knowledge: Knowledge,
@@ -287,13 +287,13 @@ impl FileReplica {
         self.knowledge.ledger.is_damaged(id)
     }
 
-    /// Returns true if a file is needed and has no second place.
+    /// Returns true if a file is needed and has no second location.
     #[must_use]
     pub fn lacks_partner(&self, id: FileId) -> bool {
         self.knowledge.ledger.lacks_partner(id, Intent::Pair)
     }
 
-    /// Returns true if this process is the second place of a file.
+    /// Returns true if this process is the second location of a file.
     #[must_use]
     pub fn is_partner(&self, id: FileId, process: PeerProcess) -> bool {
         self.knowledge.ledger.partner(id) == Some(ledger::Partner::Node(process))

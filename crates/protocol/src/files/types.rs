@@ -102,7 +102,7 @@ pub enum Intent {
     Leave,
 }
 
-/// The place at which a node has found a file.
+/// The location at which a node has found a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileLocation {
     /// Nowhere.

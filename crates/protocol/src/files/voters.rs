@@ -21,7 +21,7 @@ pub struct VoterFacts {
     pub details: Option<VoterDetails>,
 }
 
-/// The facts that make a voter a worse place for a file.
+/// The facts that make a voter a worse location for a file.
 #[derive(Clone, Debug, Default)]
 pub struct VoterDetails {
     /// The nodes that are drained.
@@ -89,8 +89,8 @@ impl Voters {
             && (self.details.drained.contains(&node) || self.confirmed_drains.contains(&node))
     }
 
-    /// Returns the other voters that are up, the best place for a copy first. `turn` picks the first among equally good
-    /// ones.
+    /// Returns the other voters that are up, the best location for a copy first. `turn` picks the first among equally
+    /// good ones.
     pub(super) fn ranked(&self, environment: &dyn Environment, turn: u64) -> Vec<PeerProcess> {
         let mut voters = Vec::from_iter(self.others.iter().flatten().filter_map(|node| environment.process(*node)));
         let first = turn.checked_rem(voters.len() as u64).unwrap_or(0);

@@ -145,10 +145,12 @@ impl Replica {
         let mut log_holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
         // True if a node's session was opened by the process to which this node has a link.
         let has_current_session = |node: &NodeId| {
-            let run = self.state.session_incarnation(*node);
-            let is_linked_process =
-                run.is_some() && (run == self.known_nodes.linked_incarnation(*node) || *node == self.node);
-            is_linked_process || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
+            let incarnation = self.state.session_incarnation(*node);
+            let is_linked_process = incarnation.is_some()
+                && (incarnation == self.known_nodes.linked_incarnation(*node) || *node == self.node);
+            is_linked_process
+                || (is_on(Bug::RaisesForOldRuns) && incarnation.is_some())
+                || is_on(Bug::RaisesWithoutTheSilent)
         };
         let has_session = |node: &&NodeId| self.state.session_incarnation(**node).is_some();
         // The number of nodes that speak this version, and the number of all nodes with a session.

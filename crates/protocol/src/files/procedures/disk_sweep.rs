@@ -2,7 +2,7 @@
 //!
 //! The check compares files with the records of their tasks. It deletes the needless ones, and enters the needed ones
 //! into the *ledger*, the node's list of the files that it must keep. The ledger also has each file's *partner*, the
-//! place of its second copy.
+//! location of its second copy.
 //!
 //! The sweep lists the disk. For each page of files, it reads the voters and runs the check. The periodic sweep
 //! (`Occasion::Routine`) then asks the partners if they still have their copies, and pauses before the next page. On

@@ -6,7 +6,7 @@
 //! * The record of the second task allows eviction. Its file becomes *spare*: it moves to the directory from which any
 //!   writer may evict files when the disk gets short. Unless a client has received it, it also stays in the ledger.
 //! * The result of the third task names its file. The file enters the *ledger*, the node's list of the files that it
-//!   must keep, each with its *partner*, the place of its second copy.
+//!   must keep, each with its *partner*, the location of its second copy.
 //!
 //! A sweep of the disk and a repair each call this check for a batch of files. The check is a `Procedure`, which
 //! performs no I/O itself: it returns a request (`Next::Ask`), and `resume` gets the response. It passes the stages of

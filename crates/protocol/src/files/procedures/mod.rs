@@ -1,6 +1,6 @@
 //! The procedures that manage the files of tasks on a node. Each piece of work, such as a sweep of the disk or the
 //! transfer of one file, runs one procedure: a short sequence of requests, with the decisions between them. A file's
-//! *second place*, or *partner*, is the other node or the output store that has a copy of it.
+//! *second location*, or *partner*, is the other node or the output store that has a copy of it.
 //!
 //! A procedure performs no I/O. For example, `LogExpiry` first returns `Next::Ask` with a request to list the old logs.
 //! The driver lists them, and `resume` gets the response. It then asks for the records of their tasks, and so on, until
@@ -9,7 +9,7 @@
 //! | procedure | decision |
 //! |---|---|
 //! | [`NewFiles`] | when the outcome of an attempt may be reported |
-//! | `PartnerTransfer`, `PartnerSearch` | where a file gets its second place |
+//! | `PartnerTransfer`, `PartnerSearch` | where a file gets its second location |
 //! | [`FileConfirmation`] | which files this node keeps for others |
 //! | [`Repair`] | which files are copied again |
 //! | [`FileHandOver`], [`LastProbe`] | what a leaving node gives to others |

@@ -1,5 +1,5 @@
 //! The first copy of new files: the files of an attempt that has just ended, or of a completed upload. Each file is
-//! entered in the *ledger*, the list of files that this node must keep. It is then sent to a second place, its
+//! entered in the *ledger*, the list of files that this node must keep. It is then sent to a second location, its
 //! *partner*, which is a voter or the output store.
 //!
 //! `NewFiles` is a `Procedure`, a hand-written coroutine: each call returns the next thing to wait for, and `resume`
@@ -11,8 +11,8 @@
 //!
 //! # Invariants
 //!
-//! * The outcome of an attempt is reported after its files have a second place, or after the search for one has failed.
-//!   A failed search does not change the outcome (O1 in `docs/internals/rules.md`).
+//! * The outcome of an attempt is reported after its files have a second location, or after the search for one has
+//!   failed. A failed search does not change the outcome (O1 in `docs/internals/rules.md`).
 
 use super::{Next, Procedure, StepContext, TransferOrder};
 use crate::Attempt;

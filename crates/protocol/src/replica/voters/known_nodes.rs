@@ -429,7 +429,7 @@ impl KnownNodes {
         for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
             // Ignore the session of an earlier process of a linked node.
             let is_current =
-                self.linked_incarnation(node).is_none_or(|run| state.session_incarnation(node) == Some(run));
+                self.linked_incarnation(node).is_none_or(|linked| state.session_incarnation(node) == Some(linked));
             let offer = state.announced_by(node).filter(|_| is_current);
             facts.zones.extend(offer.map(|offer| (node, offer.zone())));
             // A learner that is ready for a vote but has no session is barred, too: it may have restarted with

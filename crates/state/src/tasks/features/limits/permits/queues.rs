@@ -68,7 +68,7 @@ impl Permits {
         let free_limits = task.names.iter().filter(|name| self.is_free_for(name, position)).count();
         let is_ready = free_limits == task.names.len();
         // A task is stalled if only some of its limits are free for it. The exception is a collector with a
-        // *reservation*, a reservation of its limits that keeps it from starving. It may stay in all its queues.
+        // reservation, which keeps it from starving. It may stay in all its queues.
         let may_stay = task.stage == PermitStage::Collecting && self.has_reservation(position.task, task);
         recall::set_membership(&mut self.ready, &position, is_ready);
         recall::set_membership(&mut self.stalled, &position, free_limits > 0 && !is_ready && !may_stay);
