@@ -3,8 +3,8 @@
 //! For example, a task holds the only permit of a limit, and waits for a child that needs the same permit.
 //!
 //! The search builds a wait-for graph. It begins at the attempts that wait for a task, because dependencies and the
-//! queues of limits alone form no cycle. It removes each vertex that can
-//! make progress, and then the vertices that waited only for those. Every vertex that is left leads to a cycle.
+//! queues of limits alone form no cycle. It removes each vertex that can make progress, and then the vertices that
+//! waited only for those. Every vertex that is left leads to a cycle.
 //!
 //! A running attempt that waits for another task reports this to the cluster. `Tasks::reports` stores these waits:
 //! `waiters` lists the waiting tasks, and `awaited_by` returns the task for which one of them waits.

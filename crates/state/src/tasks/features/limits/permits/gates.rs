@@ -1,7 +1,6 @@
 //! The gate between a job and the queues of the limits: a job's members get permits only if the job lets them start.
 //!
-//! A task is *ready* when it may take its permits, and
-//! *admitted* when it has taken them (see `permits`).
+//! A task is *ready* when it may take its permits, and *admitted* when it has taken them (see `permits`).
 //!
 //! Suppose that a job runs at most 2 members at a time, and its 1,000 members name the limit `api`. The waiting members
 //! must neither take permits that they cannot use, nor block other tasks in the queue of `api`.

@@ -1,8 +1,8 @@
 //! The `one_per` keys: of all tasks with the same key, only one runs at a time.
 //!
 //! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
-//! queue of `api`. While one of them runs, the others all stay out of that queue. So a busy
-//! key does not block other tasks.
+//! queue of `api`. While one of them runs, the others all stay out of that queue. So a busy key does not block other
+//! tasks.
 //!
 //! Sometimes a key must be kept free although no task with it runs. Suppose that a task has failed and its undo tasks
 //! are about to run: the next task for `customer-7` must not start in between. So tasks have ranks ([`KeyRank`]), and a

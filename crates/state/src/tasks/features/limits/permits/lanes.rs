@@ -4,10 +4,10 @@
 //! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
 //! other GPU tasks would fare no better, so their lane is *closed*, and the CPU task is next.
 //!
-//! A lane is therefore a second queue in front of the limit's own queue for permits. In the
-//! example, the queue of `api` has two tasks at first: the CPU task, and the first GPU task, which is the *head* of its
-//! lane. The other 9,999 wait in the lane. A closed lane has no task in the queue. So one step removes any number of
-//! tasks without a worker from the queues, and one step brings them back.
+//! A lane is therefore a second queue in front of the limit's own queue for permits. In the example, the queue of `api`
+//! has two tasks at first: the CPU task, and the first GPU task, which is the *head* of its lane. The other 9,999 wait
+//! in the lane. A closed lane has no task in the queue. So one step removes any number of tasks without a worker from
+//! the queues, and one step brings them back.
 //!
 //! The parent module reports each task with `set_waiting` and `set_lane_standby`. Both call `change_lane`, which
 //! replaces the lane's head if necessary. A `position` is a task's sort key in the queues, and contains its id. Each
