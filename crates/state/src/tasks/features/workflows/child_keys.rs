@@ -5,8 +5,8 @@
 //! still stands, the new child must have the same key, so that the payment service ignores it. If the charge was
 //! refunded, the new child needs a new key. A child's key therefore has two parts:
 //!
-//! * Its **call** is a hash of the parent's key, and of the child's step, number, task type
-//!   and input. So the charge is the same call in the order and in its replays.
+//! * Its **call** is a hash of the parent's key, and of the child's step, number, task type and input. So the charge
+//!   is the same call in the order and in its replays.
 //! * Its **generation** is the number of earlier children of that call whose steps were undone. The first charge has
 //!   the key `CALL-0`, and the charge after a refund has `CALL-1`.
 //!
