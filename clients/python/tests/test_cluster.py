@@ -18,7 +18,7 @@ from waiting import until
 
 import tenure
 from tenure._testing.cluster import running
-from tenure._worker.children import Child
+from tenure._worker.executors import Executor
 from tenure._worker.messages import Channel, Exit, Failed, Start, Stop
 from tenure._worker.runner import Runner
 
@@ -355,9 +355,9 @@ class Workers(Cluster):
 
     def test_a_checkpoint_may_arrive_before_the_supervisor_has_noted_the_attempt(self) -> None:
         cluster, client = self.start()
-        send = Child.send
+        send = Executor.send
 
-        def send_slowly(child: Child, *messages: Any) -> None:
+        def send_slowly(child: Executor, *messages: Any) -> None:
             send(child, *messages)
             time.sleep(0.05)
 
@@ -365,7 +365,7 @@ class Workers(Cluster):
         def save() -> None:
             tenure.current().checkpoint(1)
 
-        with mock.patch.object(Child, "send", send_slowly):
+        with mock.patch.object(Executor, "send", send_slowly):
             self.work(cluster, save)
             client.submit(save).result(20)
 

@@ -383,7 +383,7 @@ _FAILURES = (Exception, SystemExit, asyncio.CancelledError)
 #: The parts of workers that run task functions in this process. The value is true if the process does nothing else.
 RUNNERS: dict[object, bool] = {}
 
-#: The environment variable that marks the programs which a child of a worker has started.
+#: The environment variable that marks the programs which an executor of a worker has started.
 STARTED_BY = "_TENURE_STARTED_BY"
 
 #: Thread-local data. The attribute ``starter`` is the attempt that has started the calling thread.

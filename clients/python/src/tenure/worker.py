@@ -8,7 +8,7 @@ from typing import Any
 
 from ._forms.resources import Resources
 from ._worker import modules
-from ._worker.children import ChildThread
+from ._worker.executors import ExecutorThread
 from ._worker.offer import offer_of
 from ._worker.pool import Plan
 from ._worker.reports import Notes
@@ -25,10 +25,10 @@ class Worker:
     ask such a function to stop, but cannot force it. In this mode, the worker does not capture output or kill programs,
     and it works with gevent if you apply the monkey patches before you import this package.
 
-    With ``processes``, the worker starts that many child processes, which import the functions' modules. Each process
-    has ``slots`` threads, one by default. A process is replaced after ``max_tasks`` tasks, or when it uses more than
-    ``max_memory`` bytes. Before a process is killed to stop a function, its other functions get up to ``stop_wait``
-    seconds to finish.
+    With ``processes``, the worker starts that many executor processes, which import the functions' modules. Each
+    process has ``slots`` threads, one by default. A process is replaced after ``max_tasks`` tasks, or when it uses more
+    than ``max_memory`` bytes. Before a process is killed to stop a function, its other functions get up to
+    ``stop_wait`` seconds to finish.
 
     ``resources`` are totals for all of the worker's processes, and ``gpu_ids`` lists its GPUs. Environment variables
     such as ``CUDA_VISIBLE_DEVICES`` are set for a task only with ``processes``. A task that runs in a thread must read
@@ -60,8 +60,10 @@ class Worker:
             sources = modules.sources_of(known)
             plan = process_plan(sources, sorted(known), processes=processes, stop_wait=stop_wait, **limits)
         elif max_tasks is None and max_memory is None:
-            # A thread of this process takes the place of a single child process.
-            plan = Plan(lambda listener, *_: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
+            # A thread of this process takes the place of a single executor process.
+            plan = Plan(
+                lambda listener, *_: ExecutorThread(known, listener), False, 1, SLOTS if slots is None else slots
+            )
         else:
             raise ValueError("`max_tasks` and `max_memory` need `processes`")
         if processes is None and "gpus" in offer.get("resources", ()):

@@ -11,7 +11,7 @@ from unittest import mock
 from test_cluster import Cluster, double
 
 import tenure
-from tenure._worker.children import Child
+from tenure._worker.executors import Executor
 from tenure._worker.messages import Aborted, Channel, Done, Ready, Start
 from tenure._worker.pool import Plan, Pool, Run, lines, stops
 from tenure._worker.pool.processes import State
@@ -96,13 +96,13 @@ class Supervisor(Cluster):
                 assert shown == [b"a\n", b"b\r", bytes(lines.REST_MAX), b"d"]
             self.until(lambda: shown[-1] == b"c")
 
-    def test_a_child_that_does_not_read_blocks_no_sender(self) -> None:
+    def test_an_executor_that_does_not_read_blocks_no_sender(self) -> None:
         ours, theirs = socket.socketpair()
         with ours, theirs:
-            child, channel, large = Child(ours, mock.Mock()), Channel(theirs), Done(1, bytes(4 << 20), [])
+            executor, channel, large = Executor(ours, mock.Mock()), Channel(theirs), Done(1, bytes(4 << 20), [])
             assert not ours.getblocking(), "macOS ignores MSG_DONTWAIT"
-            child.admit()
-            child.send(large)
+            executor.admit()
+            executor.send(large)
             while (received := channel.receive()) == []:
                 pass
             assert received == [large]
@@ -122,11 +122,11 @@ class Supervisor(Cluster):
         reports.hand_back(run_of(1), "a crash")
         assert ended.wait(60)
 
-    def test_no_report_waits_for_the_child_that_calls_the_abort_hooks(self) -> None:
-        child, aborted = mock.Mock(), Aborted(tuple(run_of(1).start), "failed", "a crash")
-        pool = Pool(Plan(lambda *_: child, True, 1, 1), mock.Mock())
+    def test_no_report_waits_for_the_executor_that_calls_the_abort_hooks(self) -> None:
+        executor, aborted = mock.Mock(), Aborted(tuple(run_of(1).start), "failed", "a crash")
+        pool = Pool(Plan(lambda *_: executor, True, 1, 1), mock.Mock())
         pool._processes.replenish()
         pool.call_abort_hooks(aborted)
-        child.send.assert_not_called()
-        pool.on_messages(child, [Ready([], {}, {}, [])])
-        child.send.assert_called_once_with(aborted)
+        executor.send.assert_not_called()
+        pool.on_messages(executor, [Ready([], {}, {}, [])])
+        executor.send.assert_called_once_with(aborted)

@@ -20,8 +20,8 @@ WITHOUT_FURTHER_PROCESSES = """
 import runpy
 from tenure._worker import parents
 from tenure._worker.pool import processes
-processes.HELD_MAX = processes.HELD_PER_CHILD = 0
-processes.GROWTH_MAX, processes.RESERVE_PER_CHILD = 0, %d
+processes.HELD_MAX = processes.HELD_PER_EXECUTOR = 0
+processes.GROWTH_MAX, processes.RESERVE_PER_EXECUTOR = 0, %d
 parents.STALL_TIMEOUT, parents.GROWTH_PAUSE = 0.5, 0.1
 runpy.run_module("tenure", run_name="__main__")
 """

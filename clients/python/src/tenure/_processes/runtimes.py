@@ -2,7 +2,7 @@
 
 Suppose that a task has requested 1 GiB, and its function starts a Java program. Java sizes its heap by the whole
 machine, so it would use too much and be killed. The worker therefore tells such programs the attempt's share, through
-the environment of the *child*, the process in which it runs the attempt.
+the environment of the *executor*, the process in which it runs the attempt.
 
 The parameter ``env`` has the variables that describe the attempt's resources, such as ``TENURE_TASK_MEMORY``. Commands
 get the same settings from ``crates/sdk/src/handler/exec/runtimes.rs``.
@@ -19,7 +19,7 @@ from . import gpus
 
 
 def environment_with(env: Mapping[str, str]) -> dict[str, str]:
-    """Return the whole environment of a child whose attempts have these variables."""
+    """Return the whole environment of an executor whose attempts have these variables."""
     variables = {**os.environ, **env}
     if memory := _memory(env):
         variables.setdefault("GOMEMLIMIT", str(_usable(memory)))
@@ -37,7 +37,7 @@ def environment_with(env: Mapping[str, str]) -> dict[str, str]:
 
 
 def advise_memory(pid: int, env: Mapping[str, str]) -> None:
-    """Lower the soft limit of resident memory of such a child. Linux does not enforce it, but ``sort`` reads it."""
+    """Lower the soft limit of resident memory of such an executor. Linux does not enforce it, but ``sort`` reads it."""
     if sys.platform == "linux" and (usable := _usable(_memory(env))):
         import resource
 

@@ -1,8 +1,8 @@
 """The source files of an application, which a worker watches for changes.
 
-A worker consists of a *supervisor* process and its *children*, which run the tasks. Each child names the files that it
-has imported, and the supervisor compares their modification times and sizes. The files of Python and of installed
-packages are left out, unless the worker was given their modules. :class:`Imports` is the child's side of this, and
+A worker consists of a *supervisor* process and its *executors*, which run the tasks. Each executor names the files that
+it has imported, and the supervisor compares their modification times and sizes. The files of Python and of installed
+packages are left out, unless the worker was given their modules. :class:`Imports` is the executor's side of this, and
 :class:`Watch` is the supervisor's.
 """
 
@@ -25,7 +25,7 @@ Version = Optional[tuple[int, int]]
 
 
 class Imports:
-    """Finds the files of the application in a child. ``named`` has the modules and files that the worker was given."""
+    """Finds the application's files in an executor. ``named`` has the modules and files that the worker was given."""
 
     def __init__(self, named: Iterable[str]) -> None:
         self._named = list(named)
@@ -63,7 +63,7 @@ class Imports:
 
 
 class Watch:
-    """The files that the children of a supervisor have imported. Threads can share it."""
+    """The files that the executors of a supervisor have imported. Threads can share it."""
 
     def __init__(self) -> None:
         self._versions: dict[str, Version] = {}

@@ -1,7 +1,7 @@
 """Sends what a function prints or logs to the supervisor, with the fencing token of its attempt.
 
-This runs in each child process of a worker. Several functions may print there at the same time, and each line belongs
-in the log of its own attempt. The *supervisor* is the parent process, which talks to the cluster.
+This runs in each executor process of a worker. Several functions may print there at the same time, and each line
+belongs in the log of its own attempt. The *supervisor* is the parent process, which talks to the cluster.
 
 ``redirect`` replaces stdout and stderr with a ``_Stream``. Each write looks up the calling attempt in the context
 variable ``CURRENT``, and goes over the ``Channel`` to the supervisor, for which the fencing token identifies the

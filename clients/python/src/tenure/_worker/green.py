@@ -1,6 +1,6 @@
 """Detects libraries that replace threads with greenlets.
 
-If that happens after the import of this package, as in every child process, its greenlets wait in real queues and
+If that happens after the import of this package, as in every executor process, its greenlets wait in real queues and
 sockets, and block each other for ever.
 """
 

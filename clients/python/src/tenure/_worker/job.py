@@ -1,7 +1,7 @@
-"""Runs one attempt in a child of the worker, and turns what its function returns or raises into an outcome.
+"""Runs one attempt in an executor of the worker, and turns what its function returns or raises into an outcome.
 
-A *child* is a process or thread that runs task functions. It sends the outcome to the *supervisor*, which talks to the
-cluster. The *hooks* are the context managers that the application has registered to run around each attempt.
+An *executor* is a process or thread that runs task functions. It sends the outcome to the *supervisor*, which talks to
+the cluster. The *hooks* are the context managers that the application has registered to run around each attempt.
 
 ``Job.call`` runs an ordinary function, and ``Job.call_async`` an ``async`` one. Both enter the hooks (``around``),
 decode the arguments, call the function and encode its result. The outcome is ``Done``, ``Failed``, or a ``Suspension``
@@ -57,7 +57,7 @@ from .work import Work
 
 @dataclass(eq=False)
 class Job:
-    """An attempt that runs in this child. It is unrelated to the jobs of ``tenure.Job``."""
+    """An attempt that runs in this executor. It is unrelated to the jobs of ``tenure.Job``."""
 
     #: The supervisor's message that has started the attempt.
     start: Start

@@ -1,9 +1,9 @@
-"""The messages between a supervisor and its child, and the socket that carries them.
+"""The messages between a supervisor and its executor, and the socket that carries them.
 
-The *supervisor* is the part of a worker that talks to the cluster. A *child* is a process or thread in which it runs
-the functions of tasks. Both identify an attempt by its fencing token, ``fence``.
+The *supervisor* is the part of a worker that talks to the cluster. An *executor* is a process or thread in which it
+runs the functions of tasks. Both identify an attempt by its fencing token, ``fence``.
 
-For a typical attempt, the supervisor sends :class:`Start`, and the child responds with :class:`Output` while the
+For a typical attempt, the supervisor sends :class:`Start`, and the executor responds with :class:`Output` while the
 function runs, and then with one outcome: :class:`Done`, :class:`Failed` or :class:`Suspension`.
 
 The *lease* is the time for which the worker may keep working without a response from the cluster. A *hook* here is a
@@ -26,26 +26,26 @@ from typing import Any, NamedTuple, Union
 
 
 class Setup(NamedTuple):
-    """The first message to a child process. It says which code to load and how to run it."""
+    """The first message to an executor process. It says which code to load and how to run it."""
 
     #: Names of modules, or paths of their files.
     modules: list[str]
     #: The kinds to run. ``None`` means all that the modules have.
     kinds: list[str] | None
-    #: The values for ``sys.path`` and ``sys.argv`` in the child.
+    #: The values for ``sys.path`` and ``sys.argv`` in the executor.
     path: list[str]
     argv: list[str]
-    #: True if the child sends :class:`Memory` before each outcome.
+    #: True if the executor sends :class:`Memory` before each outcome.
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
-    #: A number that all programs started by the child inherit, so that they can be found (``_processes/marks.py``).
+    #: A number that all programs started by the executor inherit, so that they can be found (``_processes/marks.py``).
     mark: int | None = None
     #: The number of processes of the worker.
-    children: int = 1
-    #: True if the child compares the declared schedules with those of the cluster.
+    executors: int = 1
+    #: True if the executor compares the declared schedules with those of the cluster.
     checks_schedules: bool = False
 
 
@@ -98,7 +98,7 @@ class Start(NamedTuple):
 class Lease(NamedTuple):
     """A renewed lease. After the time ``until``, only attempts with the option ``survive_outage`` may still run.
 
-    The child responds with the progress and the awaited tasks of its attempts.
+    The executor responds with the progress and the awaited tasks of its attempts.
     """
 
     until: float
@@ -121,14 +121,14 @@ class Interrupt(NamedTuple):
 class Abandon(NamedTuple):
     """End an attempt whose step has timed out, but whose code is still blocked.
 
-    The child leaves that code running. Its process is not killed, because other attempts still need it.
+    The executor leaves that code running. Its process is not killed, because other attempts still need it.
     """
 
     fence: int
 
 
 class Ping(NamedTuple):
-    """Ask which functions are still able to run. The child responds with :class:`Alive`."""
+    """Ask which functions are still able to run. The executor responds with :class:`Alive`."""
 
 
 class Answer(NamedTuple):
@@ -157,14 +157,14 @@ class Exit(NamedTuple):
     """No more attempts follow."""
 
 
-# ---- from the child ----
+# ---- from the executor ----
 
 
 class Ready(NamedTuple):
-    """The child has called the application's start hooks, and can run these task types."""
+    """The executor has called the application's start hooks, and can run these task types."""
 
     kinds: list[str]
-    #: The child's environment variables that begin with ``TENURE_``. A module may have set them.
+    #: The executor's environment variables that begin with ``TENURE_``. A module may have set them.
     settings: dict[str, str]
     #: The fields ``defaults``, ``modules`` and ``safeguards`` of the registration, each by kind.
     declared: dict[str, dict[str, Any]]
@@ -174,13 +174,13 @@ class Ready(NamedTuple):
 
 
 class Broken(NamedTuple):
-    """The child cannot start."""
+    """The executor cannot start."""
 
     reason: str
 
 
 class Sources(NamedTuple):
-    """The child has imported these source files of the application since its last such message."""
+    """The executor has imported these source files of the application since its last such message."""
 
     files: list[str]
 
@@ -287,7 +287,7 @@ class Overdue(NamedTuple):
 class Leftovers(NamedTuple):
     """The attempt whose outcome is the next message has left programs running.
 
-    The attempt counts as running until the child process has ended, and these programs with it.
+    The attempt counts as running until the executor process has ended, and these programs with it.
     """
 
 

@@ -2,7 +2,7 @@
 
 A user starts a worker with the names of modules or files, such as ``shop.tasks`` or ``jobs.py``. These are the *named*
 modules. ``load`` imports them, and ``find`` chooses the task functions that the worker runs. A function is *marked* if
-it has the decorator ``@tenure.task``, in whichever module. A *child* is a process of the worker that runs tasks.
+it has the decorator ``@tenure.task``, in whichever module. An *executor* is a process of the worker that runs tasks.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .._processes.hooks import STOP_HOOKS
 from .._submission.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
 from ..tasks import MARKED, START_HOOKS, TaskFunction, by_kind, task_of
 
-#: True while a child imports the modules of its worker.
+#: True while an executor imports the modules of its worker.
 is_loading = False
 
 

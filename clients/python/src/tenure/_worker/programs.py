@@ -6,7 +6,7 @@ original method, and notes the new process or future in the attempt's ``Work``, 
 
 On Linux, a program that ``subprocess`` starts is *marked* with a variable in its environment. Its descendants inherit
 the variable, so all of them can be found. Without that mark, only the program itself is known. Stopping it then
-requires ending the whole child process of the worker in which the attempt runs.
+requires ending the whole executor process of the worker in which the attempt runs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The main loop of a Python worker: it fetches attempts from a node, and renews the lease that lets it run them.
 
 A worker registers at one node, which gives it a session and a lease of ``ttl`` seconds. It then sends two streams of
-requests. *Polls* fetch attempts for the free slots of the *pool*, the child processes or threads that run the task
+requests. *Polls* fetch attempts for the free slots of the *pool*, the executor processes or threads that run the task
 functions. *Heartbeats* renew the lease, and bring the node's orders to stop attempts. A ``Registration`` does both for
 one session. Each attempt is represented by a ``Run``, and identified by its fencing token (``fence``).
 

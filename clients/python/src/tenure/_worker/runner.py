@@ -1,12 +1,12 @@
-"""Runs functions in a child, as its supervisor tells it to.
+"""Runs functions in an executor, as its supervisor tells it to.
 
-The supervisor is the part of a worker that talks to the cluster, and the child is one of its processes or threads. One
-thread of the child receives the supervisor's messages. It turns each ``Start`` into a ``Job``, and passes that to a
-thread or to the event loop. An ``async`` function that waits may *lend* its slot, so that another task can start.
+The supervisor is the part of a worker that talks to the cluster, and the executor is one of its processes or threads.
+One thread of the executor receives the supervisor's messages. It turns each ``Start`` into a ``Job``, and passes that
+to a thread or to the event loop. An ``async`` function that waits may *lend* its slot, so that another task can start.
 
-A *job* here is one attempt in this child, and is unrelated to the jobs of the cluster. It is identified by its fencing
-token, the ``fence``. Its *work* is what its function has started: threads, coroutines and programs. A *hook* is a
-callback of the application, for example for the start of the process.
+A *job* here is one attempt in this executor, and is unrelated to the jobs of the cluster. It is identified by its
+fencing token, the ``fence``. Its *work* is what its function has started: threads, coroutines and programs. A *hook* is
+a callback of the application, for example for the start of the process.
 
 An attempt passes through these methods of ``Runner``:
 
@@ -16,7 +16,7 @@ An attempt passes through these methods of ``Runner``:
 4. ``_report`` sends the outcome to the supervisor.
 
 While the function runs, its ``Attempt`` calls a ``_RunnerHost``, for example to save a checkpoint. The hosts of one
-child reach the supervisor through a shared ``_Uplink``.
+executor reach the supervisor through a shared ``_Uplink``.
 """
 
 from __future__ import annotations
@@ -100,14 +100,14 @@ class Runner:
     The thread that calls :meth:`run` calls the hooks, and is the first choice for each function. So with one slot, a
     function can use signals, and connections that are bound to the thread that has opened them.
 
-    A child that is a process uses a subclass, which can override ``prepared``, ``receive``, ``handle`` and ``end``.
+    An executor that is a process uses a subclass, which can override ``prepared``, ``receive``, ``handle`` and ``end``.
     """
 
-    #: True if the child is a whole process, which the supervisor can kill, and not a thread.
+    #: True if the executor is a whole process, which the supervisor can kill, and not a thread.
     owns_process = False
 
     def __init__(
-        self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0, children: int = 1
+        self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0, executors: int = 1
     ) -> None:
         self.channel = channel
         #: The attempts whose end has not been reported yet, by their fences.
@@ -124,8 +124,8 @@ class Runner:
         #: only the first ``async_max`` of them may do.
         self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
-        #: The number of children of this worker. They divide Django's connections among themselves.
-        self._child_count = children
+        #: The number of executors of this worker. They divide Django's connections among themselves.
+        self._executor_count = executors
         #: The module that manages the connections of Django, if the application uses them.
         self._django: ModuleType | None = None
         #: The threads that call the hooks for aborted tasks.
@@ -148,7 +148,7 @@ class Runner:
                 threads.pass_attempts_on()  # Threads that a function starts then belong to its attempt.
                 RUNNERS[self] = self.owns_process  # This is the registry of the runners in this process.
 
-                # Another thread receives the messages, while this one runs functions until the child must end.
+                # Another thread receives the messages, while this one runs functions until the executor must end.
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
                 self._serve_queue(self._main_queue)
@@ -165,7 +165,7 @@ class Runner:
                 self._django.close_all()
 
     def prepared(self) -> None:
-        """Called after the start hooks, and before the child reports that it is ready. It is for subclasses."""
+        """Called after the start hooks, and before the executor reports that it is ready. It is for subclasses."""
 
     def receive(self) -> list[Message] | None:
         """Return the next messages of the supervisor, or ``None`` if it has ended."""
@@ -195,7 +195,7 @@ class Runner:
         self.channel.send(outcome)
 
     def _call_start_hooks(self) -> str | None:
-        """Call the hooks, and return the reason if the child cannot start."""
+        """Call the hooks, and return the reason if the executor cannot start."""
         try:
             for hook in START_HOOKS:
                 # A library such as gevent may have replaced threads with greenlets, which prevents the start.
@@ -225,10 +225,10 @@ class Runner:
         if "django.db" in sys.modules:
             self._django = importlib.import_module("tenure.django._connections")
             if (bound := self._django.awaiting_max()) is not None:
-                self._async_max = min(self._async_max, bound // self._child_count)
+                self._async_max = min(self._async_max, bound // self._executor_count)
 
     def _ready(self) -> Ready:
-        """Return the message that announces this child, with its task types and what their decorators declare."""
+        """Return the message that announces this executor, with its task types and what their decorators declare."""
         settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
         functions = [(str(kind), one) for kind, one in self._functions.items()]
         declared = {
@@ -359,8 +359,8 @@ class Runner:
         # An attempt with resources waits without a limit, because its work may still use them.
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
         while (steps.are_active or not work.has_ended()) and not self._is_ending:
-            # Give up after the timeout. The exception is a stopped attempt in a child that is a process, because the
-            # supervisor will kill that process.
+            # Give up after the timeout. The exception is a stopped attempt in an executor that is a process, because
+            # the supervisor will kill that process.
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
             # `abandon_calls` gives up the blocked calls in thread pools. It returns false if there is other work, too.
@@ -434,7 +434,7 @@ class Runner:
 
 
 class _Uplink:
-    """The lease, the requests to the supervisor and the cache of steps, which the attempts of a child share."""
+    """The lease, the requests to the supervisor and the cache of steps, which the attempts of an executor share."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
@@ -560,7 +560,7 @@ class _RunnerHost(Host):
 
 
 def _status_messages(job: Job) -> Iterator[Message]:
-    """Yield the status messages about a job that the child sends in response to each lease."""
+    """Yield the status messages about a job that the executor sends in response to each lease."""
     fence, attempt = job.start.fence, job.attempt
     if progress := job.progress():
         yield Progress(fence, **progress)

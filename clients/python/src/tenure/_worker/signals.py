@@ -49,7 +49,7 @@ def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
 
 
 def leave_to_supervisor() -> None:
-    """Ignore the signals in a child. systemd sends them to all processes of a service."""
+    """Ignore the signals in an executor. systemd sends them to all processes of a service."""
     for kind in _ending_signals():
         _handle(kind, lambda: None)
 

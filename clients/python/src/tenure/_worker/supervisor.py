@@ -1,15 +1,15 @@
-"""The life of a supervisor: it starts its children, and registers again whenever it has lost its lease.
+"""The life of a supervisor: it starts its executors, and registers again whenever it has lost its lease.
 
-The *supervisor* is the part of a Python worker that talks to the cluster. Its *children* are the processes or threads
-that run the functions. A *plan* says how many children there are and how to start them, and the *pool* holds them. A
+The *supervisor* is the part of a Python worker that talks to the cluster. Its *executors* are the processes or threads
+that run the functions. A *plan* says how many executors there are and how to start them, and the *pool* holds them. A
 *registration* is the worker's session with the cluster, which lasts as long as its lease is renewed.
 
-``run`` has two nested loops. Each iteration of the outer one (``_run_children``) starts a new set of children, and each
-iteration of the inner one (``_serve``) registers once with those children. ``Ready`` is the message in which a child
-reports that it has started, and which task types it runs.
+``run`` has two nested loops. Each iteration of the outer one (``_run_executors``) starts a new set of executors, and
+each iteration of the inner one (``_serve``) registers once with those executors. ``Ready`` is the message in which an
+executor reports that it has started, and which task types it runs.
 
-The supervisor replaces all children together in two cases: to reload changed files, and when ``tenure dev`` has started
-a new cluster. That cluster reuses task ids and fencing tokens, so nothing that a child remembers may stay.
+The supervisor replaces all executors together in two cases: to reload changed files, and when ``tenure dev`` has
+started a new cluster. That cluster reuses task ids and fencing tokens, so nothing that an executor remembers may stay.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from .._http import OtherCluster, Transport, is_transient, may_be_starting
 from .._processes.cores import thread_limits
 from .._processes.sources import Watch
 from ..errors import TenureError
-from .children import ChildProcess, Listener
+from .executors import ExecutorProcess, Listener
 from .messages import Ready, Setup
 from .pool import Plan, Pool
 from .registration import Registration
@@ -35,9 +35,9 @@ from .reports import Notes
 
 
 class Supervisor:
-    """Runs tasks in the children of a plan. ``connect`` finds the cluster, given the settings of a child.
+    """Runs tasks in the executors of a plan. ``connect`` finds the cluster, given the settings of an executor.
 
-    With ``reloads``, it restarts its children when their files change, and outlives children that cannot start.
+    With ``reloads``, it restarts its executors when their files change, and outlives executors that cannot start.
     """
 
     def __init__(
@@ -52,9 +52,9 @@ class Supervisor:
         offer: Mapping[str, Any],
         reloads: bool = False,
     ) -> None:
-        if min(plan.children, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
+        if min(plan.executors, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
             raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
-        if plan.children * plan.slots > SLOTS_MAX:
+        if plan.executors * plan.slots > SLOTS_MAX:
             raise ValueError(f"a worker may have at most {SLOTS_MAX} slots in all of its processes")
         if not plan.stop_wait >= 0:
             raise ValueError(f"`stop_wait` is {plan.stop_wait}, but must be at least 0")
@@ -67,11 +67,11 @@ class Supervisor:
         #: The fields of the registration that describe the worker's resources, such as its GPUs.
         self._offer = offer
         self._reloads = reloads
-        #: Watches the source files that the children have imported.
+        #: Watches the source files that the executors have imported.
         self._sources = Watch()
         #: True once the whole worker should end. A reload only sets ``_is_stopping``.
         self._must_exit = False
-        #: Set when the present children should take no more tasks.
+        #: Set when the present executors should take no more tasks.
         self._is_stopping = threading.Event()
         self._registration: Registration | None = None
         #: Set when the cluster knows the worker.
@@ -89,11 +89,11 @@ class Supervisor:
             self._registration.abort()
 
     def run(self) -> None:
-        """Run tasks until the worker is stopped. Each round of the loop starts a new set of children."""
+        """Run tasks until the worker is stopped. Each round of the loop starts a new set of executors."""
         interval = RELOAD_INTERVAL if self._reloads else WATCH_INTERVAL
         with self._sources.running(self._on_change, interval) if self._plan.has_processes else nullcontext():
             while not self._must_exit:
-                self._run_children()
+                self._run_executors()
                 self._is_stopping = threading.Event()
 
     def _on_change(self, files: str) -> bool:
@@ -105,8 +105,8 @@ class Supervisor:
             self._notes.event(f"{files} changed, but the worker runs the old code; restart it, or use --reload")
         return self._reloads
 
-    def _run_children(self) -> None:
-        """Start children, and run tasks in them until they must end."""
+    def _run_executors(self) -> None:
+        """Start executors, and run tasks in them until they must end."""
         pool = Pool(self._plan, self._notes.event)
         pool.on_sources = self._sources.add
         has_start_failed = False
@@ -124,7 +124,7 @@ class Supervisor:
             pass
 
     def _open(self, pool: Pool) -> bool:
-        """Start the children. Returns false if that has failed, and a change of their files may fix it."""
+        """Start the executors. Returns false if that has failed, and a change of their files may fix it."""
         try:
             pool.open(self._is_stopping)
         except TenureError as error:
@@ -137,7 +137,7 @@ class Supervisor:
         return True
 
     def _serve(self, pool: Pool, ready: Ready) -> None:
-        """Register and run tasks, and register again after each lost lease, until the children must end."""
+        """Register and run tasks, and register again after each lost lease, until the executors must end."""
         for line in ready.notes:
             self._notes.event(line)
         http = self._connect(ready.settings)
@@ -213,21 +213,21 @@ def process_plan(
     # With `processes` but without `slots`, a process has one slot, and further `async` functions may wait in it.
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
-    # `Setup` is the first message to each child, which measures its memory only if there is a limit.
-    setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, children=processes or 1)
+    # `Setup` is the first message to each executor, which measures its memory only if there is a limit.
+    setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, executors=processes or 1)
     limits = thread_limits(processes) if processes else {}
 
-    def launch(listener: Listener, is_alone: bool, env: Mapping[str, str] | None) -> ChildProcess:
-        # The worker prints only the notes of its first child, so a child checks the schedules only if no other child is
-        # ready yet. `is_alone` says that the process runs one function at a time.
-        child_setup = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
-        return ChildProcess(child_setup, listener, env, limits)
+    def launch(listener: Listener, is_alone: bool, env: Mapping[str, str] | None) -> ExecutorProcess:
+        # The worker prints only the notes of its first executor, so an executor checks the schedules only if no other
+        # executor is ready yet. `is_alone` says that the process runs one function at a time.
+        executor_setup = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
+        return ExecutorProcess(executor_setup, listener, env, limits)
 
     default_slots = SLOTS if processes is None else 1
     return Plan(
         launch=launch,
         has_processes=True,
-        children=1 if processes is None else processes,
+        executors=1 if processes is None else processes,
         slots=default_slots if slots is None else slots,
         max_tasks=max_tasks,
         max_memory=max_memory,

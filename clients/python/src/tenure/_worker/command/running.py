@@ -3,8 +3,8 @@
 This is the last part of ``python3 -m tenure worker``, after its options are parsed. *Command* means that command line
 here, and not a task that runs a program.
 
-The tasks run in child processes. ``run`` builds a *plan*, which says what these processes import and which limits they
-have, and gives it to a ``Supervisor``, which starts them and connects them to the cluster.
+The tasks run in executor processes. ``run`` builds a *plan*, which says what these processes import and which limits
+they have, and gives it to a ``Supervisor``, which starts them and connects them to the cluster.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _connect(settings: Mapping[str, str]) -> Transport:
-    """Find the cluster as a default client does, with the environment variables that a child process has reported."""
+    """Find the cluster as a default client does, with the environment variables that an executor has reported."""
     os.environ.update(settings)
     return Client()._http
 

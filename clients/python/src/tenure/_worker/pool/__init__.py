@@ -1,4 +1,4 @@
-"""The children of a supervisor and their attempts."""
+"""The executors of a supervisor and their attempts."""
 
 from .attempts import GRACE, Pool
 from .lines import WRITING

@@ -1,16 +1,16 @@
-"""Assigns attempts to the children of a supervisor, and handles their stops and crashes.
+"""Assigns attempts to the executors of a supervisor, and handles their stops and crashes.
 
 The *supervisor*, the main process of a worker, fetches attempts from a node with a *poll*. It runs their functions in
-*children*, which are processes or threads. An ordinary attempt takes this path through the ``Pool``:
+*executors*, which are processes or threads. An ordinary attempt takes this path through the ``Pool``:
 
-1. ``place`` chooses a child, and sends it the attempt. The attempt's record, a ``Run``, is kept in the child's
+1. ``place`` chooses an executor, and sends it the attempt. The attempt's record, a ``Run``, is kept in the executor's
    ``State``, by fencing token.
-2. ``on_messages`` receives the child's output, and finally the outcome.
+2. ``on_messages`` receives the executor's output, and finally the outcome.
 3. ``run.end`` passes the outcome on, and the run's ``owner`` reports it to the node.
 
-The rest of the file handles deviations: ``stop`` ends functions early, ``on_child_exit`` handles a child that has died,
-and ``_run_timers`` does whatever is due later. To *hand back* an attempt is to return it to the cluster without an
-outcome. To *retire* a child is to give it no more attempts, so that it ends after its last one.
+The rest of the file handles deviations: ``stop`` ends functions early, ``on_executor_exit`` handles an executor that
+has died, and ``_run_timers`` does whatever is due later. To *hand back* an attempt is to return it to the cluster
+without an outcome. To *retire* an executor is to give it no more attempts, so that it ends after its last one.
 
 Five special cases explain most of the conditions in the code.
 
@@ -19,7 +19,7 @@ process has only one slot (``Plan.isolates``), a parent that is not ``async`` st
 that process and is listed in ``State.holders``, and the pool starts another process.
 
 **Leftover programs.** A function with GPUs may return while programs that it has started still run. Its outcome is then
-kept in ``Run.withheld``, and is reported only when the child and these programs have ended.
+kept in ``Run.withheld``, and is reported only when the executor and these programs have ended.
 
 **Crashes.** If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They
 are all handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a
@@ -40,7 +40,7 @@ from collections.abc import Callable
 
 from ..._base.clock import now
 from ...errors import TenureError
-from ..children import EXIT_TIME, Child
+from ..executors import EXIT_TIME, Executor
 from ..messages import (
     Aborted,
     Alive,
@@ -75,7 +75,7 @@ from .suspects import Suspects
 
 
 class Pool:
-    """Runs attempts in children.
+    """Runs attempts in executors.
 
     ``changed`` guards its state, and is notified when a slot may have become free. When an attempt ends, the attempt's
     owner sends that notification, once the node has the report.
@@ -84,16 +84,16 @@ class Pool:
     def __init__(self, plan: Plan, note: Callable[[str], None]) -> None:
         lock = threading.RLock()
         self.changed = threading.Condition(lock)
-        self.slots = plan.children * plan.slots
-        #: The message of the first child that was ready.
+        self.slots = plan.executors * plan.slots
+        #: The message of the first executor that was ready.
         self.ready: Ready | None = None
-        #: Called when a new attempt would have to wait for the start of a child.
+        #: Called when a new attempt would have to wait for the start of an executor.
         self.on_unready: Callable[[], None] = lambda: None
-        #: Called with the files that a child has imported.
+        #: Called with the files that an executor has imported.
         self.on_sources: Callable[[list[str]], None] = lambda files: None
         #: True if the node had further attempts ready for this worker at the last poll. The polling code sets it.
         self.has_prefetched = False
-        #: The size of the pool: ``children`` with ``slots`` each. They are threads unless ``has_processes`` is true.
+        #: The size of the pool: ``executors`` with ``slots`` each. They are threads unless ``has_processes`` is true.
         self._plan = plan
         self._note = note
         self._suspects = Suspects(shares_processes=plan.slots > 1)
@@ -101,9 +101,9 @@ class Pool:
         self._is_open = False
         #: Set to wake the thread of :meth:`_run_timers`.
         self._timer_wakeup = threading.Event()
-        #: Starts and ends the children. Its ``replenish`` starts those that are missing.
+        #: Starts and ends the executors. Its ``replenish`` starts those that are missing.
         self._processes = Processes(plan, self, self._timer_wakeup)
-        #: Chooses the child for an attempt that needs its own environment variables (``env``), such as for its GPUs.
+        #: Chooses the executor for an attempt that needs its own environment variables (``env``), such as for its GPUs.
         self._environments = Environments(plan, self._processes)
         #: Takes each stop through its stages: a request, an interrupt, and a kill of the process.
         self._stops = Stops(plan, self._processes, self._retire)
@@ -111,19 +111,19 @@ class Pool:
         self._orphans = Orphans(self._processes)
         #: Tracks the attempts of the last poll, which form a *round*; see :meth:`await_round`.
         self._rounds = Rounds(lock)
-        self._children = self._processes.states
-        #: The calls of ``on_abort`` hooks that wait for a healthy child. Such a hook runs after a task has ended
-        #: permanently, for example by a crash. No attempt begins while no child is healthy, so the list stays short.
+        self._executors = self._processes.states
+        #: The calls of ``on_abort`` hooks that wait for a healthy executor. Such a hook runs after a task has ended
+        #: permanently, for example by a crash. No attempt begins while no executor is healthy, so the list stays short.
         self._aborted: list[Aborted] = []
 
     def open(self, is_stopping: threading.Event) -> None:
-        """Start the children, and wait until all are ready. Raises an error if one cannot start."""
+        """Start the executors, and wait until all are ready. Raises an error if one cannot start."""
         threading.Thread(target=self._run_timers, name="tenure-timers", daemon=True).start()
         with self.changed:
             self._processes.replenish()
             while (
                 self._processes.broken is None
-                and self._processes.serving() < self._plan.children
+                and self._processes.serving() < self._plan.executors
                 and not is_stopping.is_set()
             ):
                 self.changed.wait(0.2)
@@ -132,21 +132,21 @@ class Pool:
             self._is_open = True
 
     def close(self) -> None:
-        """End the children, and wait for that. Attempts that still run are stopped."""
+        """End the executors, and wait for that. Attempts that still run are stopped."""
         with self.changed:
             self.stop(self.runs(), EXIT_TIME)
             self.changed.wait_for(lambda: not self._aborted, ABORT_WAIT)
             self._processes.close()
-            # No later child needs these resources, so an exit need not wait for programs that cannot be killed.
-            for child in self._children:
-                child.is_last.set()
-            self.changed.wait_for(lambda: not self._children)
+            # No later executor needs these resources, so an exit need not wait for programs that cannot be killed.
+            for executor in self._executors:
+                executor.is_last.set()
+            self.changed.wait_for(lambda: not self._executors)
         self._timer_wakeup.set()
         for aborted in self._aborted:
             self._note(f"{Start(*aborted.start).attempt}: `on_abort` is not called, because no process was ready")
 
     def call_abort_hooks(self, aborted: Aborted) -> None:
-        """Let a healthy child call the hooks, as soon as there is one."""
+        """Let a healthy executor call the hooks, as soon as there is one."""
         with self.changed:
             self._aborted.append(aborted)
             self._pass_aborted_on()
@@ -155,13 +155,13 @@ class Pool:
 
     def runs(self) -> list[Run]:
         """Return the attempts whose functions have not ended."""
-        return [run for state in self._children.values() for run in state.runs.values()]
+        return [run for state in self._executors.values() for run in state.runs.values()]
 
     def room(self) -> int:
         """Return the number of attempts that can begin."""
         free_slots = busy_slots = held_processes = 0
-        for state in self._children.values():
-            # `expected` is a task that was handed back because this child is still starting.
+        for state in self._executors.values():
+            # `expected` is a task that was handed back because this executor is still starting.
             if state.expected and not state.is_ready:
                 return 0
             free_slots += self._processes.room(state) if state.is_serving else 0
@@ -178,7 +178,7 @@ class Pool:
         """Return the waiting attempts if they hold as many processes as the pool may have."""
         if self._processes.held() < self._processes.limit:
             return []
-        return [state.runs[fence] for state in self._children.values() for fence in state.holders]
+        return [state.runs[fence] for state in self._executors.values() for fence in state.holders]
 
     def grow(self, is_needed: bool) -> bool:
         """Start one more process for the child tasks of blocking parents. Returns false if there are too many."""
@@ -187,14 +187,14 @@ class Pool:
 
     def waiting(self) -> int:
         """Return the number of attempts whose slots are lent."""
-        return sum([state.waiting for state in self._children.values()])
+        return sum([state.waiting for state in self._executors.values()])
 
     def place(self, runs: list[Run]) -> list[Run]:
         """Begin attempts. Returns those that must be handed back, because no process is ready for them."""
-        unplaced = [run for run in runs if not self._assign_to_child(run)]
-        # The messages were only queued, so that each child wakes once for all of them.
-        for child in self._children:
-            child.send()
+        unplaced = [run for run in runs if not self._assign_to_executor(run)]
+        # The messages were only queued, so that each executor wakes once for all of them.
+        for executor in self._executors:
+            executor.send()
         # If parents hold processes, start the replacements that are missing.
         if self._processes.held():
             self._processes.replenish()
@@ -209,40 +209,40 @@ class Pool:
         if self.has_prefetched and self._plan.slots == 1:
             self._rounds.wait()
 
-    def _assign_to_child(self, run: Run) -> bool:
-        """Queue an attempt for a child. Returns false if it must be handed back instead."""
+    def _assign_to_executor(self, run: Run) -> bool:
+        """Queue an attempt for an executor. Returns false if it must be handed back instead."""
         is_suspect = self._plan.has_processes and run.start in self._suspects
-        child = self._child_for(run.start, is_suspect)
-        if child is None:
+        executor = self._executor_for(run.start, is_suspect)
+        if executor is None:
             return False
-        state = self._children[child]
-        if not state.is_ready and self._should_hand_back(run.start, child):
+        state = self._executors[executor]
+        if not state.is_ready and self._should_hand_back(run.start, executor):
             state.expected = run.start.task
             return False
-        # Queue the attempt, after the current lease if the child does not have that yet.
-        child.stage(*([] if state.lease is self._lease else [self._lease]), run.start)
+        # Queue the attempt, after the current lease if the executor does not have that yet.
+        executor.stage(*([] if state.lease is self._lease else [self._lease]), run.start)
         state.lease = self._lease
         state.runs[run.start.fence] = run
         state.given += 1
-        # A child retires after its maximum number of tasks. It also retires if this attempt is a suspect with its own
-        # environment variables, so that no other attempt joins it.
+        # An executor retires after its maximum number of tasks. It also retires if this attempt is a suspect with its
+        # own environment variables, so that no other attempt joins it.
         if state.given == self._plan.max_tasks or (is_suspect and state.env):
-            self._retire(child, state)
+            self._retire(executor, state)
         return True
 
-    def _child_for(self, start: Start, is_suspect: bool) -> Child | None:
-        """Choose the child for an attempt, and start one if that is needed."""
+    def _executor_for(self, start: Start, is_suspect: bool) -> Executor | None:
+        """Choose the executor for an attempt, and start one if that is needed."""
         if start.env and self._plan.has_processes:
-            return self._environments.child_for(start, is_suspect=is_suspect)
-        child = self._processes.quarantine_process() if is_suspect else None
-        return child or self._processes.least_busy(self._takes_plain) or self._processes.launch()
+            return self._environments.executor_for(start, is_suspect=is_suspect)
+        executor = self._processes.quarantine_process() if is_suspect else None
+        return executor or self._processes.least_busy(self._takes_plain) or self._processes.launch()
 
     def _takes_plain(self, state: State) -> bool:
-        """Return true if a child accepts an attempt that needs no environment variables of its own."""
+        """Return true if an executor accepts an attempt that needs no environment variables of its own."""
         # `isolates` means that each process has one slot, so a busy process must not get a second attempt.
         return state.takes_plain and (not self._plan.isolates or self._processes.room(state) > 0)
 
-    def _should_hand_back(self, start: Start, child: Child) -> bool:
+    def _should_hand_back(self, start: Start, executor: Executor) -> bool:
         """Return true if an attempt should be handed back instead of waiting for the start of its process."""
         # The end `not-held` means that the previous attempt was handed back. Each attempt may get other GPUs, and so
         # need another process, so this one must wait: otherwise its task could be handed back for ever.
@@ -251,9 +251,9 @@ class Pool:
         # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait.
         if not start.may_repeat:
             return False
-        # A child is admitted, which lets it start, only when no earlier process has one of its GPUs. That process may
-        # spend `EXIT_TIME` in the exit handlers of the application.
-        wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
+        # An executor is admitted, which lets it start, only when no earlier process has one of its GPUs. That process
+        # may spend `EXIT_TIME` in the exit handlers of the application.
+        wait = self._processes.start_time + (0.0 if executor.is_admitted else EXIT_TIME)
         acceptable_wait = start.timeout * START_WAIT_SHARE_MAX
         has_time_limit = acceptable_wait > 0  # Without a limit, `timeout` is zero.
         return has_time_limit and wait > acceptable_wait
@@ -261,9 +261,9 @@ class Pool:
     def renew(self, lease: Lease) -> None:
         """Pass a new lease on to the functions."""
         self._lease = lease
-        for child, state in self._children.items():
+        for executor, state in self._executors.items():
             if state.runs:
-                child.send(lease)
+                executor.send(lease)
                 state.lease = lease
 
     def stop(self, runs: list[Run], grace: float, *, may_wait: bool = False) -> None:
@@ -298,11 +298,11 @@ class Pool:
                 run.ending = Failed(run.start.fence, why)
         self.stop(runs, grace, may_wait=True)
 
-    # ---- children ----
+    # ---- executors ----
 
-    def on_messages(self, child: Child, messages: list[Message]) -> None:
-        """Handle the messages of a child. The calls that reach the node are made without holding ``changed``."""
-        state = self._children[child]
+    def on_messages(self, executor: Executor, messages: list[Message]) -> None:
+        """Handle the messages of an executor. The calls that reach the node are made without holding ``changed``."""
+        state = self._executors[executor]
         for message in messages:
             if isinstance(message, Output):
                 self._on_output(state, message)
@@ -310,45 +310,46 @@ class Pool:
             elif isinstance(message, (Done, Failed, Suspension)) and state.has_leftovers:
                 with self.changed:
                     state.runs[message.fence].withheld = message
-                    self._retire(child, state)
+                    self._retire(executor, state)
             elif isinstance(message, (Done, Failed, Suspension)):
                 state.lines.flush(message.fence)
                 with self.changed:
-                    run = self._remove(child, state, message.fence)
+                    run = self._remove(executor, state, message.fence)
                 if run is not None:
                     run.end(message)
             elif isinstance(message, Sources):
                 self.on_sources(message.files)
             elif isinstance(message, Request):
-                # The function needs a call to the node. The run's owner makes it, and sends the response to the child.
+                # The function needs a call to the node. The run's owner makes it, and sends the response to the
+                # executor.
                 with self.changed:
                     run = state.runs.get(message.fence)
                 if run is not None:
-                    run.owner.request(run, message, child.send)
+                    run.owner.request(run, message, executor.send)
                 else:
-                    child.send(Answer(message.number, {"code": "lost", "detail": "the attempt has ended"}))
+                    executor.send(Answer(message.number, {"code": "lost", "detail": "the attempt has ended"}))
             else:
                 with self.changed:
-                    self._on_status(child, state, message)
+                    self._on_status(executor, state, message)
 
-    def on_child_exit(self, child: Child, end: str) -> None:
-        """Handle the end of a child: report, fail or hand back each of its attempts.
+    def on_executor_exit(self, executor: Executor, end: str) -> None:
+        """Handle the end of an executor: report, fail or hand back each of its attempts.
 
         ``end`` says how the process has ended, in words that complete the sentence "its process …".
         """
-        # First print the child's unfinished lines of output, and update the pool.
-        self._children[child].lines.flush()
+        # First print the executor's unfinished lines of output, and update the pool.
+        self._executors[executor].lines.flush()
         with self.changed:
-            state = self._children.pop(child)
-            self._processes.admit()  # A new child may have waited for the GPUs of this one.
+            state = self._executors.pop(executor)
+            self._processes.admit()  # A new executor may have waited for the GPUs of this one.
             self._check_readiness()
             runs = list(state.runs.values())
-            # `broken` is the error that the child has reported at its start. `is_killed` means that the worker itself
-            # has ended the process.
+            # `broken` is the error that the executor has reported at its start. `is_killed` means that the worker
+            # itself has ended the process.
             died_while_starting = not state.is_ready and not state.is_killed
             cannot_start = state.broken is not None or died_while_starting
             if cannot_start:
-                # Delay the start of the next child.
+                # Delay the start of the next executor.
                 self._processes.pause(state.broken or f"its process {end}")
                 if state.expected is not None:
                     # A task was handed back to wait for this process, which has failed to start. It is no suspect.
@@ -387,8 +388,8 @@ class Pool:
         # A suspect with its own environment variables needs a process with those, not a quarantine process.
         self._hand_back_soon(orphans, why, needs_quarantine=state.is_ready and not state.env)
 
-        # Finally tell the operator about a failure that no attempt has reported. `exit_at` is set if the child was told
-        # to end, so that its exit is no failure.
+        # Finally tell the operator about a failure that no attempt has reported. `exit_at` is set if the executor was
+        # told to end, so that its exit is no failure.
         if self._is_open and state.broken is not None:
             for line in f"a process cannot start: {state.broken}".splitlines():
                 self._note(line)
@@ -426,18 +427,18 @@ class Pool:
         if output.stream is not None:
             state.lines.write(output.fence, output.stream, output.data)
 
-    def _on_status(self, child: Child, state: State, message: Message) -> None:
+    def _on_status(self, executor: Executor, state: State, message: Message) -> None:
         """Handle a message that only changes the state of the pool. The caller holds ``changed``."""
         if isinstance(message, Ready):
             self.ready = self.ready or message
             self._processes.note_ready(state)
             self._pass_aborted_on()
-        elif isinstance(message, Broken):  # The child has failed to start.
+        elif isinstance(message, Broken):  # The executor has failed to start.
             self._processes.note_broken(state, message)
         elif isinstance(message, Leftovers):
             state.has_leftovers = True
         elif isinstance(message, Memory) and self._plan.max_memory and message.size > self._plan.max_memory:
-            self._retire(child, state)
+            self._retire(executor, state)
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message
         elif isinstance(message, Awaited) and message.fence in state.runs:
@@ -466,11 +467,11 @@ class Pool:
         self.changed.notify_all()
 
     def _pass_aborted_on(self) -> None:
-        if self._aborted and (child := self._processes.least_busy(lambda state: state.is_serving)):
-            child.send(*self._aborted)
+        if self._aborted and (executor := self._processes.least_busy(lambda state: state.is_serving)):
+            executor.send(*self._aborted)
             self._aborted.clear()
 
-    def _remove(self, child: Child, state: State, fence: int) -> Run | None:
+    def _remove(self, executor: Executor, state: State, fence: int) -> Run | None:
         """Forget an attempt whose function has ended or was given up, and return it. The caller holds ``changed``."""
         run = state.runs.pop(fence, None)
         if run is not None:
@@ -479,18 +480,19 @@ class Pool:
             run.awaited = ()
             self._rounds.note_end(run)
             self._stops.forget(run)
-            # The node has an attempt ready for this idle child, so wake the next poll before the outcome is reported.
+            # The node has an attempt ready for this idle executor, so wake the next poll before the outcome is
+            # reported.
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
             if state.env:
                 # A process with its own variables stays for a while, in case another attempt needs the same ones.
                 state.spare_until = now() + SPARE_TIME
             if state.is_retiring:
-                self._retire(child, state)
+                self._retire(executor, state)
         return run
 
-    def _retire(self, child: Child, state: State) -> None:
-        self._processes.retire(child, state)
+    def _retire(self, executor: Executor, state: State) -> None:
+        self._processes.retire(executor, state)
         self._check_readiness()
 
     def _check_readiness(self) -> None:
@@ -504,20 +506,20 @@ class Pool:
         while True:
             self._timer_wakeup.clear()
             with self.changed:
-                if self._processes.is_closed and not self._children:
+                if self._processes.is_closed and not self._executors:
                     return
                 # Advance the stops. A function in a thread cannot be killed, so its attempt is abandoned instead.
                 abandoned = self._stops.enforce()
-                for run, child in abandoned:
-                    self._remove(child, self._children[child], run.start.fence)
+                for run, executor in abandoned:
+                    self._remove(executor, self._executors[executor], run.start.fence)
                 # A stopped attempt whose kill waits for its neighbours lends its slot, as a waiting parent does.
                 if self._stops.lend_slots():
                     self.changed.notify_all()
-                # End the children whose time has passed, and start those that are missing.
+                # End the executors whose time has passed, and start those that are missing.
                 self._processes.tick()
                 orphans = self._orphans.take_due(self._lease.is_draining)
                 is_slow = self._processes.find_slow_starts()
-                is_exiting = any(state.exit_at is not None for state in self._children.values())
+                is_exiting = any(state.exit_at is not None for state in self._executors.values())
                 has_timers = bool(self._stops or self._orphans) or is_exiting
 
             # Report the results without holding the lock.
@@ -533,7 +535,7 @@ class Pool:
 #: Time in seconds from the order to stop a function to the end of its process.
 GRACE = 3.0
 
-#: Time in seconds for which a pool that closes waits for a child that can call the hooks for aborted tasks.
+#: Time in seconds for which a pool that closes waits for an executor that can call the hooks for aborted tasks.
 ABORT_WAIT = 5.0
 
 #: The part of its time limit for which an attempt may wait for the start of a process.

@@ -1,8 +1,8 @@
 """The extra processes for attempts with their own environment variables, such as ``CUDA_VISIBLE_DEVICES``.
 
-A worker normally runs attempts in a fixed set of child processes. An attempt that was granted GPU 1, for example, needs
-a process that sees only that GPU, so the pool starts an *extra* process for it. To *retire* a process means that it
-gets no further attempts.
+A worker normally runs attempts in a fixed set of executor processes. An attempt that was granted GPU 1, for example,
+needs a process that sees only that GPU, so the pool starts an *extra* process for it. To *retire* a process means that
+it gets no further attempts.
 
 Libraries read these variables when they are loaded, and keep a GPU until their process ends. So a process has the same
 variables for its whole life, and imports the application only after the earlier processes with its GPUs have ended.
@@ -13,7 +13,7 @@ leaves a program running, its process is replaced, and the attempt lasts until t
 
 from __future__ import annotations
 
-from ..children import Child
+from ..executors import Executor
 from ..messages import Start
 from .processes import Plan, Processes, State
 
@@ -23,10 +23,10 @@ class Environments:
 
     def __init__(self, plan: Plan, processes: Processes) -> None:
         self._processes = processes
-        # The plan configures the pool: ``children`` is its usual number of processes, each with ``slots`` slots.
-        self._limit = max(plan.children, min(plan.children * plan.slots, EXTRA_PROCESSES_MAX))
+        # The plan configures the pool: ``executors`` is its usual number of processes, each with ``slots`` slots.
+        self._limit = max(plan.executors, min(plan.executors * plan.slots, EXTRA_PROCESSES_MAX))
 
-    def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
+    def executor_for(self, start: Start, *, is_suspect: bool) -> Executor | None:
         """Return a process with the variables of an attempt. It is a new one if none has a free slot.
 
         An attempt that has GPUs or is suspected of killing its process gets a process that runs nothing else.
@@ -41,24 +41,24 @@ class Environments:
 
         return self._processes.least_busy(fits) or self._launch(start)
 
-    def _launch(self, start: Start) -> Child | None:
+    def _launch(self, start: Start) -> Executor | None:
         """Start a process, after retiring any that have its GPUs, and the longest idle ones beyond the limit."""
-        for child, state in self._usable_extra_processes():
+        for executor, state in self._usable_extra_processes():
             if not state.gpu_ids.isdisjoint(start.gpu_ids):
-                self._processes.retire(child, state)
+                self._processes.retire(executor, state)
 
         # ``spare_until`` is the time at which an idle process ends, so the one that has been idle longest comes first.
         others = sorted(self._usable_extra_processes(), key=lambda pair: pair[1].spare_until)
-        idle = [(child, state) for child, state in others if not state.runs]
+        idle = [(executor, state) for executor, state in others if not state.runs]
         excess = max(0, len(others) + 1 - self._limit)  # The new process counts, too.
-        for child, state in idle[:excess]:
-            self._processes.retire(child, state)
+        for executor, state in idle[:excess]:
+            self._processes.retire(executor, state)
         return self._processes.launch(env=start.env, gpu_ids=start.gpu_ids)
 
-    def _usable_extra_processes(self) -> list[tuple[Child, State]]:
+    def _usable_extra_processes(self) -> list[tuple[Executor, State]]:
         return [pair for pair in self._processes.states.items() if pair[1].env and not pair[1].is_retiring]
 
 
 #: Number of extra processes above which a new one replaces an idle one. The limit is at least the plan's number of
-#: children, and at most its total number of slots.
+#: executors, and at most its total number of slots.
 EXTRA_PROCESSES_MAX = 8

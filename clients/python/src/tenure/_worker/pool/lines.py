@@ -1,6 +1,6 @@
-"""Copies the output of a child to the supervisor's streams in whole lines, since ``print`` writes in parts.
+"""Copies the output of an executor to the supervisor's streams in whole lines, since ``print`` writes in parts.
 
-A *child* is a process that runs attempts for the supervisor. Several attempts may print at the same time, and their
+An *executor* is a process that runs attempts for the supervisor. Several attempts may print at the same time, and their
 parts would otherwise mix within one line. An attempt is identified by its fencing token, ``fence``.
 """
 
@@ -14,7 +14,7 @@ from ..capture import write_all
 
 
 class Lines:
-    """The unfinished lines of one child."""
+    """The unfinished lines of one executor."""
 
     def __init__(self) -> None:
         #: The time of the first byte and all bytes, by fence and stream.

@@ -1,29 +1,29 @@
-"""The children of a pool: their starts, replacements and ends.
+"""The executors of a pool: their starts, replacements and ends.
 
-A Python worker has a supervisor, which talks to the cluster, and a pool of *children*, the processes or threads that
-run the task functions. The pool's :class:`Plan` says how many children there should be. A child that *retires* gets no
-more attempts, and ends after its last one.
+A Python worker has a supervisor, which talks to the cluster, and a pool of *executors*, the processes or threads that
+run the task functions. The pool's :class:`Plan` says how many executors there should be. An executor that *retires*
+gets no more attempts, and ends after its last one.
 
 Suppose that each process has one slot, and a function that is not ``async`` waits for the result of another task. The
 function lends its slot, but its process can run nothing else: the function **holds** it. So ``replenish`` starts a
 further process for the lent slot if no other one is free, and ``tick`` ends it when it has not been needed for a while.
 
-Each process needs memory, so ``Processes.limit`` bounds the number that are busy or held. For a plan with 2 children:
+Each process needs memory, so ``Processes.limit`` bounds the number that are busy or held. For a plan with 2 executors:
 
-1. The limit is normally ``Plan.processes_max``: the 2 children, and 32 further processes.
+1. The limit is normally ``Plan.processes_max``: the 2 executors, and 32 further processes.
 2. If waiting functions hold all 34, the tasks that they await cannot start here. When the supervisor sees that this
    state lasts, it calls ``grow``, which raises the limit by one. That can be repeated ``GROWTH_MAX`` times.
 3. After that, ``grow`` succeeds only if an awaited task would start here with one more process. This reserve has
-   ``RESERVE_PER_CHILD`` processes for each of the 2 children.
+   ``RESERVE_PER_EXECUTOR`` processes for each of the 2 executors.
 4. Once fewer than 34 processes are held, ``tick`` resets the limit to 34.
 
-Besides the children of the plan, there are two kinds of **extra** processes. If a process crashes while it runs several
-tasks, each of them is a *suspect*, and runs next in a **quarantine** process, away from other tasks. The second kind
-runs attempts that need their own environment variables.
+Besides the executors of the plan, there are two kinds of **extra** processes. If a process crashes while it runs
+several tasks, each of them is a *suspect*, and runs next in a **quarantine** process, away from other tasks. The second
+kind runs attempts that need their own environment variables.
 
-A child begins in three stages: ``launch`` creates it, ``admit`` lets it proceed once no earlier child has its GPUs, and
-``note_ready`` records that it can run tasks. To end it, ``_dismiss_if_done`` sends ``Exit`` and sets a deadline, at
-which ``tick`` kills it.
+An executor begins in three stages: ``launch`` creates it, ``admit`` lets it proceed once no earlier executor has its
+GPUs, and ``note_ready`` records that it can run tasks. To end it, ``_dismiss_if_done`` sends ``Exit`` and sets a
+deadline, at which ``tick`` kills it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ..._base.clock import now
-from ..children import EXIT_TIME, Child, Listener
+from ..executors import EXIT_TIME, Executor, Listener
 from ..messages import (
     Broken,
     Exit,
@@ -45,19 +45,19 @@ from .runs import Run
 
 @dataclass(frozen=True)
 class Plan:
-    """The size of a pool, and the limits of its children."""
+    """The size of a pool, and the limits of its executors."""
 
-    #: Starts a child. The arguments are its listener, true if it is meant for one function at a time, and additional
-    #: environment variables.
-    launch: Callable[[Listener, bool, Mapping[str, str] | None], Child]
-    #: False if the children are threads, which nothing can end.
+    #: Starts an executor. The arguments are its listener, true if it is meant for one function at a time, and
+    #: additional environment variables.
+    launch: Callable[[Listener, bool, Mapping[str, str] | None], Executor]
+    #: False if the executors are threads, which nothing can end.
     has_processes: bool
-    #: The number of children, and the number of slots of each.
-    children: int
+    #: The number of executors, and the number of slots of each.
+    executors: int
     slots: int
-    #: The number of attempts after which a child retires.
+    #: The number of attempts after which an executor retires.
     max_tasks: int | None = None
-    #: The use of memory above which a child retires.
+    #: The use of memory above which an executor retires.
     max_memory: int | None = None
     #: A function that ignores a request to stop is killed with its process. ``stops.py`` postpones that kill by at most
     #: this many seconds, so that the other functions in the process can finish.
@@ -71,12 +71,12 @@ class Plan:
     @property
     def processes_max(self) -> int:
         """The number of processes that may normally be busy or held. Only ``Processes.grow`` allows more."""
-        return self.children + max(HELD_MAX, HELD_PER_CHILD * self.children)
+        return self.executors + max(HELD_MAX, HELD_PER_EXECUTOR * self.executors)
 
 
 @dataclass(eq=False)
 class State:
-    """The state of a child."""
+    """The state of an executor."""
 
     # Its purpose and its attempts.
     #: True if it runs only suspects (see :mod:`.suspects`), and ends with them.
@@ -109,8 +109,8 @@ class State:
     has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
-    #: The last task that the worker handed back to the cluster, because waiting for this child to start would have used
-    #: too much of the attempt's time limit. The cluster queues such a task again, so it may return to this worker.
+    #: The last task that the worker handed back to the cluster, because waiting for this executor to start would have
+    #: used too much of the attempt's time limit. The cluster queues such a task again, so it may return to this worker.
     expected: str | None = None
     #: The time at which an extra process ends if it is idle.
     spare_until: float = float("inf")
@@ -123,7 +123,7 @@ class State:
 
     @property
     def is_extra(self) -> bool:
-        """True if it is not one of the children of the plan."""
+        """True if it is not one of the executors of the plan."""
         return self.is_quarantine or bool(self.env)
 
     @property
@@ -148,35 +148,36 @@ class State:
 
 
 class Processes:
-    """Keeps the children of a plan. The caller holds the lock of the pool.
+    """Keeps the executors of a plan. The caller holds the lock of the pool.
 
     This class sets the event ``timers`` when it has a new deadline, so that the caller runs :meth:`tick` in time.
-    ``listener`` is passed on to each child, which reports to it.
+    ``listener`` is passed on to each executor, which reports to it.
     """
 
     def __init__(self, plan: Plan, listener: Listener, timers: threading.Event) -> None:
-        self.states: dict[Child, State] = {}
-        #: The reason why the last start of a child has failed.
+        self.states: dict[Executor, State] = {}
+        #: The reason why the last start of an executor has failed.
         self.broken: str | None = None
-        #: Time in seconds that the last start of a child has taken.
+        #: Time in seconds that the last start of an executor has taken.
         self.start_time = 0.0
         self.is_closed = False
         self._plan = plan
         self._listener = listener
         self._timers = timers
-        #: The earliest time at which ``replenish`` starts a child. A failed start postpones it.
+        #: The earliest time at which ``replenish`` starts an executor. A failed start postpones it.
         self._next_launch = 0.0
-        #: The last time at which no child was *surplus*: at most ``plan.children`` were not held by waiting functions.
+        #: The last time at which no executor was *surplus*: at most ``plan.executors`` were not held by waiting
+        #: functions.
         self._needed_at = now()
         #: The number of processes that may be busy or held now.
         self.limit = plan.processes_max
 
     def serving(self) -> int:
-        """Return the number of children that take attempts."""
+        """Return the number of executors that take attempts."""
         return sum(state.is_serving for state in self.states.values())
 
     def held(self) -> int:
-        """Return the number of children that waiting functions hold."""
+        """Return the number of executors that waiting functions hold."""
         return sum([bool(state.holders) for state in self.states.values()])
 
     def grow(self, *, is_needed: bool) -> bool:
@@ -186,7 +187,7 @@ class Processes:
         them awaits would start here with one more process. Only then may the reserve be used, so that functions which
         wait for tasks on other workers cannot use it up.
         """
-        reserve = RESERVE_PER_CHILD * self._plan.children if is_needed else 0
+        reserve = RESERVE_PER_EXECUTOR * self._plan.executors if is_needed else 0
         if self.limit >= self._plan.processes_max + GROWTH_MAX + reserve:
             return False
         self.limit += 1
@@ -194,92 +195,92 @@ class Processes:
         return True
 
     def room(self, state: State) -> int:
-        """Return the number of attempts that a child takes before it is full or retires."""
+        """Return the number of attempts that an executor takes before it is full or retires."""
         free = 0 if state.holders else max(0, self._plan.slots - state.busy)
         return min(free, self._plan.max_tasks - state.given) if self._plan.max_tasks else free
 
-    def least_busy(self, is_wanted: Callable[[State], bool]) -> Child | None:
-        """Return the wanted child with the fewest running attempts. Children that have started come first."""
-        wanted = {child: state for child, state in self.states.items() if is_wanted(state)}
+    def least_busy(self, is_wanted: Callable[[State], bool]) -> Executor | None:
+        """Return the wanted executor with the fewest running attempts. Executors that have started come first."""
+        wanted = {executor: state for executor, state in self.states.items() if is_wanted(state)}
         return min(wanted, key=lambda it: (not wanted[it].is_ready, wanted[it].busy, wanted[it].waiting), default=None)
 
     def launch(
         self, *, is_quarantine: bool = False, env: Mapping[str, str] | None = None, gpu_ids: Iterable[str] = ()
-    ) -> Child | None:
-        """Start a child. Returns ``None`` if the system refuses that."""
+    ) -> Executor | None:
+        """Start an executor. Returns ``None`` if the system refuses that."""
         try:
-            child = self._plan.launch(self._listener, is_quarantine or self._plan.slots == 1, env)
+            executor = self._plan.launch(self._listener, is_quarantine or self._plan.slots == 1, env)
         except OSError as error:
             self.pause(str(error))
             return None
         # A quarantine process retires from the start, so that it gets no ordinary attempts.
-        self.states[child] = State(is_quarantine, env, frozenset(gpu_ids), is_retiring=is_quarantine)
-        child.start()
+        self.states[executor] = State(is_quarantine, env, frozenset(gpu_ids), is_retiring=is_quarantine)
+        executor.start()
         self.admit()
-        return child
+        return executor
 
     def admit(self) -> None:
-        """Let each new child begin, unless an earlier child still has one of its GPUs."""
+        """Let each new executor begin, unless an earlier executor still has one of its GPUs."""
         taken: set[str] = set()
-        for child, state in self.states.items():
-            if not child.is_admitted and taken.isdisjoint(state.gpu_ids):
+        for executor, state in self.states.items():
+            if not executor.is_admitted and taken.isdisjoint(state.gpu_ids):
                 state.since = now()
-                child.admit()
+                executor.admit()
             taken |= state.gpu_ids
 
     def replenish(self) -> None:
-        """Start the children that the plan lacks, including replacements for retiring and held ones."""
-        planned = self._planned_children()
+        """Start the executors that the plan lacks, including replacements for retiring and held ones."""
+        planned = self._planned_executors()
         usable = [state for state in planned if not state.holders]
-        # If no child is surplus, record the time. `tick` dismisses children once a surplus has lasted `SPARE_TIME`.
-        if len(usable) <= self._plan.children:
+        # If no executor is surplus, record the time. `tick` dismisses executors once a surplus has lasted `SPARE_TIME`.
+        if len(usable) <= self._plan.executors:
             self._needed_at = now()
 
-        # While a usable child has a free slot, the next attempt needs no new process, so held children still count as
-        # present. Otherwise only the usable children count, and the held ones get replacements.
+        # While a usable executor has a free slot, the next attempt needs no new process, so held executors still count
+        # as present. Otherwise only the usable executors count, and the held ones get replacements.
         has_free_slot = any(map(self.room, usable))
         present = planned if has_free_slot else usable
-        missing = self._plan.children - len(present)
+        missing = self._plan.executors - len(present)
 
-        # Held and usable children both count towards the limit.
+        # Held and usable executors both count towards the limit.
         left_below_limit = self.limit - self.held() - len(usable)
         for _ in range(min(missing, left_below_limit)):
             if not self.is_closed and now() >= self._next_launch:
                 self.launch()
 
-    def _planned_children(self) -> list[State]:
-        """Return the children that count towards the plan.
+    def _planned_executors(self) -> list[State]:
+        """Return the executors that count towards the plan.
 
-        A retiring child counts only while all its slots are busy. It cannot refill a free slot, so it then needs a
+        A retiring executor counts only while all its slots are busy. It cannot refill a free slot, so it then needs a
         replacement.
         """
         states = (state for state in self.states.values() if not state.is_extra)
         return [state for state in states if not state.is_retiring or state.busy >= self._plan.slots]
 
     def _dismiss_surplus(self) -> None:
-        """End the newest idle children while there are more usable ones than the plan requires."""
-        surplus = sum(not state.holders for state in self._planned_children()) - self._plan.children
+        """End the newest idle executors while there are more usable ones than the plan requires."""
+        surplus = sum(not state.holders for state in self._planned_executors()) - self._plan.executors
         idle = [pair for pair in reversed(self.states.items()) if pair[1].is_serving and not pair[1].runs]
-        for child, state in idle[: max(0, surplus)]:
-            self._dismiss_if_done(child, state)
+        for executor, state in idle[: max(0, surplus)]:
+            self._dismiss_if_done(executor, state)
 
-    def retire(self, child: Child, state: State) -> None:
+    def retire(self, executor: Executor, state: State) -> None:
         state.is_retiring = True
-        self._dismiss_if_done(child, state)
+        self._dismiss_if_done(executor, state)
         self.replenish()
 
-    def _dismiss_if_done(self, child: Child, state: State) -> None:
-        """Tell a child to exit if none of its functions still runs.
+    def _dismiss_if_done(self, executor: Executor, state: State) -> None:
+        """Tell an executor to exit if none of its functions still runs.
 
-        A ``withheld`` outcome is reported only after the child has ended. Its function has already returned.
+        A ``withheld`` outcome is reported only after the executor has ended. Its function has already returned.
         """
         if state.exit_at is None and all(run.withheld for run in state.runs.values()):
-            child.send(Exit())
+            executor.send(Exit())
             state.is_retiring = True
             state.exit_at = now() + (EXIT_TIME if state.is_ready else 0.0)
             self._timers.set()
 
-    def quarantine_process(self) -> Child | None:
+    def quarantine_process(self) -> Executor | None:
         """Return a process for a suspect: an idle one, or else a new one.
 
         With ``QUARANTINE_MAX`` processes, suspects must share one. Each further crash splits them into smaller groups.
@@ -298,38 +299,38 @@ class Processes:
             self.launch(is_quarantine=True)
 
     def find_slow_starts(self) -> bool:
-        """Mark the children that have been starting for over ``SLOW_START``. Returns true if any is newly marked."""
+        """Mark the executors that have been starting for over ``SLOW_START``. Returns true if any is newly marked."""
         starting = (state for state in self.states.values() if not state.is_ready and not state.is_slow)
         slow = [state for state in starting if now() > state.since + SLOW_START]
         for state in slow:
             state.is_slow = True
         return bool(slow)
 
-    def kill(self, child: Child) -> None:
-        state = self.states[child]
+    def kill(self, executor: Executor) -> None:
+        state = self.states[executor]
         state.is_killed = state.is_retiring = True
-        child.kill()
+        executor.kill()
 
     def note_ready(self, state: State) -> None:
-        """Note that a child has started."""
+        """Note that an executor has started."""
         self.start_time = now() - state.since
         if state.is_extra:
             state.spare_until = now() + SPARE_TIME
         state.is_ready = True
 
     def note_broken(self, state: State, message: Broken) -> None:
-        """Note that a child cannot start, and will end."""
+        """Note that an executor cannot start, and will end."""
         state.broken, state.is_retiring = message.reason, True
         state.exit_at, self._next_launch = now() + EXIT_TIME, now() + EXIT_TIME
         self._timers.set()
 
     def tick(self) -> None:
-        """End the children whose time has passed, and start those that are missing."""
-        for child, state in self.states.items():
+        """End the executors whose time has passed, and start those that are missing."""
+        for executor, state in self.states.items():
             if state.spare_until <= now():
-                self._dismiss_if_done(child, state)
+                self._dismiss_if_done(executor, state)
             if not state.is_killed and state.exit_at is not None and state.exit_at <= now():
-                self.kill(child)
+                self.kill(executor)
         # Take back what `grow` has added to the limit, once fewer processes are held.
         if self.held() < self._plan.processes_max:
             self.limit = self._plan.processes_max
@@ -338,44 +339,45 @@ class Processes:
             self._dismiss_surplus()
 
     def close(self) -> None:
-        """Let each child end after its attempts, and start no others."""
+        """Let each executor end after its attempts, and start no others."""
         self.is_closed = True
-        for child, state in self.states.items():
+        for executor, state in self.states.items():
             state.is_retiring = True
-            self._dismiss_if_done(child, state)
+            self._dismiss_if_done(executor, state)
 
     def pause(self, reason: str) -> None:
-        """Delay the next start of a child, because one has failed."""
+        """Delay the next start of an executor, because one has failed."""
         self.broken, self._next_launch = reason, now() + LAUNCH_PAUSE
         self._timers.set()
 
 
-#: Number of processes for suspects. Each needs the memory of a child.
+#: Number of processes for suspects. Each needs the memory of an executor.
 QUARANTINE_MAX = 8
 
-#: Number of further processes for the slots of waiting functions: the larger of a fixed number and a number per child.
+#: Number of further processes for the slots of waiting functions: the larger of a fixed number and a number per
+#: executor.
 HELD_MAX = 32
-HELD_PER_CHILD = 4
+HELD_PER_EXECUTOR = 4
 
 #: Number of processes that ``Processes.grow`` may add to ``Plan.processes_max`` without using the reserve.
 GROWTH_MAX = 224
 
-#: The reserve of ``Processes.grow`` beyond ``GROWTH_MAX``, in processes for each child of the plan.
+#: The reserve of ``Processes.grow`` beyond ``GROWTH_MAX``, in processes for each executor of the plan.
 #:
 #: The number matches the 32 *depths* that the cluster distinguishes: a top-level task has depth 0, its subtasks have
 #: depth 1, and so on. While functions wait at a worker, the cluster gives it at most one task per slot at each depth
 #: but the last. So if a task has 1,000 subtasks that also wait, only one per slot holds a process, and the others stay
 #: queued. A tree of tasks thus needs one process per slot and depth, however wide it is.
-RESERVE_PER_CHILD = 32
+RESERVE_PER_EXECUTOR = 32
 
 #: Time in seconds for which a process that may not be needed is kept. It applies in two cases:
 #:
 #: * An idle extra process waits this long for an attempt. None may come, because another worker may have got the task.
-#: * Surplus children, which were started to replace held ones, are dismissed once the surplus has lasted this long.
+#: * Surplus executors, which were started to replace held ones, are dismissed once the surplus has lasted this long.
 SPARE_TIME = 60.0
 
-#: Time in seconds before the next try, if a child has not started.
+#: Time in seconds before the next try, if an executor has not started.
 LAUNCH_PAUSE = 1.0
 
-#: Time in seconds after which the worker says that a child has not started yet.
+#: Time in seconds after which the worker says that an executor has not started yet.
 SLOW_START = 30.0

@@ -1,8 +1,8 @@
 """An attempt as the supervisor sees it.
 
-The supervisor talks to the cluster, and runs the attempt's function in a child process or thread. An attempt that waits
-*lends* its slot to other tasks. An attempt that is *handed back* runs again without using a retry. In a *move*, the
-worker takes its registration and its attempts to another node (see ``link.py``).
+The supervisor talks to the cluster, and runs the attempt's function in an executor process or thread. An attempt that
+waits *lends* its slot to other tasks. An attempt that is *handed back* runs again without using a retry. In a *move*,
+the worker takes its registration and its attempts to another node (see ``link.py``).
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Run:
     has_outcome: bool = False
     #: The time in seconds that the function has run, once it has ended.
     duration: float = 0.0
-    #: The outcome that is held back until its child process, and the programs that it has left running, have ended.
+    #: The outcome that is held back until its executor process, and the programs that it has left running, have ended.
     withheld: Outcome | None = None
     #: The outcome with which a step or the worker has ended the attempt, if the function had to be stopped.
     ending: Outcome | None = None

@@ -1,6 +1,6 @@
 """The command ``manage.py tenure_worker``, which runs a worker for the tasks of a Django project.
 
-The script that starts the worker, usually ``manage.py``, may prepare Django. So each child process runs that script
+The script that starts the worker, usually ``manage.py``, may prepare Django. So each executor process runs that script
 again, up to this command, where the exception ``Prepared`` ends it.
 """
 
@@ -23,7 +23,7 @@ class Command(BaseCommand):
 
     help = "Runs this project's tasks: both django.tasks tasks and @tenure.task functions."
 
-    #: The module that each child imports.
+    #: The module that each executor imports.
     _module = "tenure.django._project"
 
     def run_from_argv(self, argv: list[str]) -> None:
@@ -45,9 +45,9 @@ class Command(BaseCommand):
         except Exception as error:
             if not options["reload"]:
                 raise
-            # The children report the error, and wait for a change.
+            # The executors report the error, and wait for a change.
             command.say(f"serves only the queues that were declared before this error: {error}")
-        connections.close_all()  # Only the children use the database.
+        connections.close_all()  # Only the executors use the database.
         labels = labels_of(*options["queue"] or known_queues())
         options["label"] = [*labels.items(), *options["label"]]
         options["quiet"] |= options["verbosity"] == 0

@@ -1,7 +1,7 @@
-"""The program of a child process, in which a worker's supervisor runs the functions of tasks.
+"""The program of an executor process, in which a worker's supervisor runs the functions of tasks.
 
 The *supervisor* is the worker's main process, which talks to the cluster and holds the worker's lease. It starts the
-children, and exchanges messages with each over a socket, the *channel*.
+executors, and exchanges messages with each over a socket, the *channel*.
 
 ``main`` receives the ``Setup`` message, imports the application, and then runs attempts until it is told to exit. The
 message loop is in the base class ``Runner``, which calls the methods that are overridden here: ``prepared`` after the
@@ -9,9 +9,9 @@ application's start hooks, ``receive`` and ``handle`` for the supervisor's messa
 each attempt. A ``Job`` is one running attempt, and is unrelated to the cluster's jobs.
 
 Suppose that an attempt with GPUs starts a program, and returns without waiting for it. That program may still use the
-GPUs when the next attempt gets them. To detect this, a child for attempts with resources has a *mark*: a number that
-the programs which it starts inherit. During an attempt with GPUs, new programs get ``mark + 1`` instead. If ``end``
-still finds a process with that number, the child reports it and exits.
+GPUs when the next attempt gets them. To detect this, an executor for attempts with resources has a *mark*: a number
+that the programs which it starts inherit. During an attempt with GPUs, new programs get ``mark + 1`` instead. If
+``end`` still finds a process with that number, the executor reports it and exits.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def main(descriptor: int) -> None:
     """Import the modules of the worker, and run their functions. ``descriptor`` is the socket to the supervisor."""
     os.set_inheritable(descriptor, False)
     channel = Channel(socket.socket(fileno=descriptor))
-    signals.leave_to_supervisor()  # Ignore signals such as SIGTERM, because the supervisor decides when a child ends.
+    signals.leave_to_supervisor()  # Ignore signals such as SIGTERM: the supervisor decides when an executor ends.
     capture.redirect(channel)  # Capture what the functions print.
 
     # Wait for the `Setup`. `receive` returns the messages that have arrived, or `None` if the supervisor has ended.
@@ -90,7 +90,7 @@ class _ProcessRunner(Runner):
     def __init__(
         self, channel: Channel, loaded: list[ModuleType], early_messages: list[Message], setup: Setup, imports: Imports
     ) -> None:
-        super().__init__(channel, {}, setup.async_max, setup.children)
+        super().__init__(channel, {}, setup.async_max, setup.executors)
         self._modules = loaded
         self._setup = setup
         self._imports = imports

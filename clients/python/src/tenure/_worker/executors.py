@@ -1,14 +1,16 @@
-"""The children of a supervisor: processes, or threads of its own process.
+"""The executors of a supervisor: processes, or threads of its own process.
 
-The *supervisor* is the part of a worker that talks to the cluster, and its children run the functions of tasks.
-``Child`` is the supervisor's end of the socket to one of them (see ``messages``). ``ChildThread`` and ``ChildProcess``
-add the start and the end of the thread or the process. The *pool* is the part of the supervisor that owns the children.
+The *supervisor* is the part of a worker that talks to the cluster, and its executors run the functions of tasks.
+``Executor`` is the supervisor's end of the socket to one of them (see ``messages``). ``ExecutorThread`` and
+``ExecutorProcess`` add the start and the end of the thread or the process. The *pool* is the part of the supervisor
+that owns the executors.
 
-One thread per child runs ``_serve``. It calls ``_read``, which passes messages to the pool until the child has ended,
-and then reports that end. A process has a second thread, ``_wait``, which waits for its exit and then stops the reader.
+One thread per executor runs ``_serve``. It calls ``_read``, which passes messages to the pool until the executor has
+ended, and then reports that end. A process has a second thread, ``_wait``, which waits for its exit and then stops the
+reader.
 
 A process whose attempts have resources, such as a GPU, also has a *janitor*: a separate process that kills the programs
-that the child has left behind. A *survivor* is such a program that still runs after SIGKILL.
+that the executor has left behind. A *survivor* is such a program that still runs after SIGKILL.
 """
 
 from __future__ import annotations
@@ -37,26 +39,26 @@ from .threads import DAEMON
 
 
 class Listener(Protocol):
-    """The receiver of the events of a child. The pool implements it."""
+    """The receiver of the events of an executor. The pool implements it."""
 
-    #: The message of the first child that was ready.
+    #: The message of the first executor that was ready.
     ready: Ready | None
 
-    def on_messages(self, child: Child, messages: list[Message]) -> None:
-        """Handle messages of a child."""
+    def on_messages(self, executor: Executor, messages: list[Message]) -> None:
+        """Handle messages of an executor."""
 
-    def on_child_exit(self, child: Child, end: str) -> None:
-        """Handle the end of a child, after its last message. ``end`` describes it, as in "has ended"."""
+    def on_executor_exit(self, executor: Executor, end: str) -> None:
+        """Handle the end of an executor, after its last message. ``end`` describes it, as in "has ended"."""
 
 
-class Child:
-    """The connection to a child. A message never blocks its sender, although the child may not read for long."""
+class Executor:
+    """The connection to an executor. A message never blocks its sender, although the executor may not read for long."""
 
     def __init__(self, our_socket: socket.socket, listener: Listener) -> None:
-        #: False until :meth:`admit`. The child gets no message before that, so its process does not import the
-        #: application yet. The pool delays that while an earlier child still has one of this child's GPUs.
+        #: False until :meth:`admit`. The executor gets no message before that, so its process does not import the
+        #: application yet. The pool delays that while an earlier executor still has one of this executor's GPUs.
         self.is_admitted = False
-        #: Set when the pool closes. No other child will get this child's resources, so its end need not wait for
+        #: Set when the pool closes. No other executor will get this executor's resources, so its end need not wait for
         #: programs that have survived SIGKILL, such as the programs of another user.
         self.is_last = threading.Event()
         self._channel = Channel(our_socket)
@@ -72,15 +74,15 @@ class Child:
 
     def start(self) -> None:
         """Begin to exchange messages."""
-        threading.Thread(target=self._serve, name="tenure-child", daemon=True).start()
+        threading.Thread(target=self._serve, name="tenure-executor", daemon=True).start()
 
     def admit(self) -> None:
-        """Let the child have its messages."""
+        """Let the executor have its messages."""
         self.is_admitted = True
         self.send()
 
     def stage(self, *messages: Message) -> None:
-        """Keep messages until the next :meth:`send`, so that the child wakes once for all of them."""
+        """Keep messages until the next :meth:`send`, so that the executor wakes once for all of them."""
         with self._sending:
             self._staged += frames(*messages)
 
@@ -99,19 +101,19 @@ class Child:
                 return
             try:
                 rest = data[self._send_some(data) :]
-            except OSError:  # The child has ended.
+            except OSError:  # The executor has ended.
                 return
             if rest:
                 self._backlog = rest
                 threading.Thread(target=self._write_backlog, name="tenure-backlog", daemon=True).start()
 
     def kill(self) -> None:
-        """End the child, or at least the connection to it."""
+        """End the executor, or at least the connection to it."""
         self.send(Exit())
         self._stop_reading()
 
     def _read(self) -> str:
-        """Forward messages until the child has ended, and return a description of its end."""
+        """Forward messages until the executor has ended, and return a description of its end."""
         with selectors.DefaultSelector() as selector:
             selector.register(self._channel.socket, selectors.EVENT_READ)
             while (messages := self._channel.receive()) is not None:
@@ -128,7 +130,7 @@ class Child:
                 self._channel.socket.shutdown(socket.SHUT_RDWR)
             with self._sending, self._channel.sending:
                 self._channel.socket.close()
-            self._listener.on_child_exit(self, how_it_ended)
+            self._listener.on_executor_exit(self, how_it_ended)
 
     def _write_backlog(self) -> None:
         while True:
@@ -153,12 +155,12 @@ class Child:
             return 0
 
     def _stop_reading(self) -> None:
-        """End the messages after those that have arrived. A process that the child has forked may keep the socket."""
+        """End the messages after those that have arrived. A fork of the executor may keep the socket."""
         with suppress(OSError):
             self._channel.socket.shutdown(socket.SHUT_RD)
 
 
-class ChildThread(Child):
+class ExecutorThread(Executor):
     """Runs functions in this process."""
 
     def __init__(self, functions: Mapping[str, TaskFunction[Any, Any]], listener: Listener) -> None:
@@ -174,7 +176,7 @@ class ChildThread(Child):
         threading.Thread(target=run, name="tenure-task", daemon=DAEMON).start()
 
 
-class ChildProcess(Child):
+class ExecutorProcess(Executor):
     """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS.
 
     ``env`` has the environment variables for the resources of its attempts. ``limits`` has default variables, such as
@@ -200,8 +202,8 @@ class ChildProcess(Child):
                 ours.close()
                 raise
         advise_memory(self._tied.process.pid, env or {})
-        # Programs that a task starts could keep its resources. So the child gets a *mark*, a number that they inherit,
-        # by which the janitor finds and kills them when this child has ended (see `_processes/marks.py`).
+        # Programs that a task starts could keep its resources. So the executor gets a *mark*, a number that they
+        # inherit, by which the janitor finds and kills them when this executor has ended (see `_processes/marks.py`).
         mark = give_mark(self._tied.process.pid) if env else None
         try:
             self._janitor = Janitor(self._tied.process.pid, mark) if mark else None
@@ -221,7 +223,7 @@ class ChildProcess(Child):
         assert process.stdout is not None and process.stderr is not None
         waiter = threading.Thread(target=self._wait, name="tenure-wait", daemon=True)
         waiter.start()
-        # Each pipe of the child, with the supervisor's own descriptor that shows its output.
+        # Each pipe of the executor, with the supervisor's own descriptor that shows its output.
         pipes = {process.stdout.fileno(): 1, process.stderr.fileno(): 2}
         events = select.poll()
         for source in (self._channel.socket.fileno(), *pipes):
@@ -287,12 +289,12 @@ def _killed(number: int) -> str:
     return f"was killed by signal {name}" + (", perhaps for lack of memory" if number == signal.SIGKILL else "")
 
 
-#: The code with which a child starts. Its arguments are the directory that contains this package, and the descriptor of
-#: its socket. It removes the current directory (an empty entry) from `sys.path`, so that the files of the application
-#: do not hide modules of Python while this package is imported.
+#: The code with which an executor starts. Its arguments are the directory that contains this package, and the
+#: descriptor of its socket. It removes the current directory (an empty entry) from `sys.path`, so that the files of the
+#: application do not hide modules of Python while this package is imported.
 _PROGRAM = (
     "import sys; sys.path[:] = [sys.argv[1], *filter(None, sys.path)]; "
-    "from tenure._worker.child_main import main; main(int(sys.argv[2]))"
+    "from tenure._worker.executor_main import main; main(int(sys.argv[2]))"
 )
 
 #: Time in seconds in which a process must end after it was told to, or has closed its socket.
