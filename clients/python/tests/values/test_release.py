@@ -200,8 +200,8 @@ class Plain:
     count: int
 
 
-def decoded(function, payload, names="", **claims):
-    seal = json.dumps({"input": f"{zlib.crc32(payload):x}", **claims}) if claims else ""
+def decoded(function, payload, names="", **declarations):
+    seal = json.dumps({"input": f"{zlib.crc32(payload):x}", **declarations}) if declarations else ""
     header = header_in({"tenure-names": f"f({', '.join(filter(None, [names, seal]))})"}, "f")
     return Parameters(function).decode(payload, header)
 
@@ -229,7 +229,7 @@ class StoredInputs(TestCase):
         self.assertRaisesRegex(ValueError, "`Level` differ", read, 1, ["start", "end"])
         self.assertRaisesRegex(ValueError, "`Span` differ", read, 2, ["end", "start"])
 
-    def test_the_claims_tell_an_added_attribute_from_a_removed_field(self):
+    def test_the_declarations_tell_an_added_attribute_from_a_removed_field(self):
         form = {"$tenure": "dataclass", "value": [f"{__name__}:Plain", {"note": 2, "count": 1}]}
         payload = b" %s   " % json.dumps(form).encode()
         assert decoded(lambda a: 0, payload, attributes=["Plain.note"])[0][0].note == 2

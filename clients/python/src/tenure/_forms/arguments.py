@@ -31,7 +31,7 @@ from .decoding import entries_of, from_json
 from .expected import Expected, ExpectedArguments
 from .foreign import NO_ARGUMENTS, Arguments, readings_of
 from .hints import scope_of
-from .released.inputs import CallEncoder, Header, Origin, check_claims
+from .released.inputs import CallEncoder, Header, Origin, check_declarations
 from .shapes import ANY, NONE, Shape
 from .values import TAG
 
@@ -109,14 +109,14 @@ class Parameters:
                 if len(named) == len(args) and self._are_plain(args):
                     return args, {}
         args, kwargs = self._passed(data, payload, origin)
-        return self.received(args, kwargs, claims=origin.claims if origin else None)
+        return self.received(args, kwargs, declarations=origin.declarations if origin else None)
 
     def received(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Mapping[str, Any] | None = None
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], declarations: Mapping[str, Any] | None = None
     ) -> Arguments:
         """Return the decoded parts of a call as annotated. Raises :class:`ValueError` if they do not fit."""
-        if claims:
-            check_claims(claims, self.expected.classes)
+        if declarations:
+            check_declarations(declarations, self.expected.classes)
         try:
             bound = self._bind(args, kwargs)
         except TypeError as error:

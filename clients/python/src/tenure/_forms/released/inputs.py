@@ -1,11 +1,11 @@
 """The inputs of the releases up to 0.11.0, which hold the arguments by position, and further facts in two places.
 
 *Marks* are white space around the JSON. After it, there are two spaces, and then a space for each argument, or a tab
-for a default that the caller has left out. A space before it stands for empty claims.
+for a default that the caller has left out. A space before it stands for empty declarations.
 
 The header ``tenure-names`` has the task type and the names of the named arguments, as in ``purge(-, dry_run)``. Its
-last entry may be a JSON object with a checksum of the input, and with the caller's *claims*. These list the numbers of
-its enum members, the fields of its named tuples, and the attributes of its dataclasses that are no fields.
+last entry may be a JSON object with a checksum of the input, and with the caller's *declarations*. These list the
+numbers of its enum members, the fields of its named tuples, and the attributes of its dataclasses that are no fields.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Header(NamedTuple):
 
     #: The names of arguments by their positions, counted from 0.
     names: Mapping[int, str]
-    #: The JSON of the checksum and the claims, or an empty string.
+    #: The JSON of the checksum and the declarations, or an empty string.
     seal: str
 
 
@@ -57,7 +57,7 @@ class Origin(NamedTuple):
     marks: str | None
     #: The names of the named arguments, or ``None`` if the task has no header for this input.
     names: Mapping[int, str] | None
-    claims: Mapping[str, Any] | None
+    declarations: Mapping[str, Any] | None
 
     @classmethod
     def of(cls, payload: bytes, header: Header | None) -> Origin | None:
@@ -67,18 +67,18 @@ class Origin(NamedTuple):
         ending = payload[len(payload.rstrip(b" \t")) :].decode()
         marks = ending[2:] if ending.startswith("  ") else None
         names = header.names if header else None
-        claims: Mapping[str, Any] | None = {} if marks is not None and payload[:1] == b" " else None
+        declarations: Mapping[str, Any] | None = {} if marks is not None and payload[:1] == b" " else None
         if header and header.seal:
             seal = json.loads(header.seal)
             if seal.pop("input", None) != f"{zlib.crc32(payload):x}":
                 names = None  # An operator has replaced the input.
             elif "by_name" not in seal:
-                claims = seal
-        return None if marks is None and names is None else cls(marks, names, claims)
+                declarations = seal
+        return None if marks is None and names is None else cls(marks, names, declarations)
 
     @property
     def added(self) -> Added:
-        return None if self.claims is None else self.claims.get("attributes", ())
+        return None if self.declarations is None else self.declarations.get("attributes", ())
 
     def given(self, data: Any) -> dict[int, Any] | None:
         """Return the values that the caller has given, by their positions, or ``None`` if the marks do not fit."""
@@ -114,25 +114,25 @@ def is_named_call(payload: bytes) -> bool:
     return payload.startswith(b'{"%s": "call"' % TAG.encode()) and json.loads(payload).keys() != {TAG, "args", "kwargs"}
 
 
-def check_claims(claims: Mapping[str, Any], annotated: Iterable[type]) -> None:
+def check_declarations(declarations: Mapping[str, Any], annotated: Iterable[type]) -> None:
     """Raise :class:`ValueError` if a number or a position in an input may mean something else in this code."""
     classes = [*annotated]
     for cls in classes:  # The list grows during the loop.
         classes += layout_of(cls).classes.difference(classes) if models.is_model(cls) else ()
-    for name, claim in {**claims.get("enums", {}), **claims.get("tuples", {})}.items():
+    for name, declaration in {**declarations.get("enums", {}), **declarations.get("tuples", {})}.items():
         path = name.partition(":")[2]
         own: Any = imported_class(name)
-        if claim["is_annotated"]:
+        if declaration["is_annotated"]:
             own = own if own in classes else next((it for it in classes if it.__qualname__ == path), object)
-        if own is not None and not _is_as_claimed(own, claim):
+        if own is not None and not _is_as_declared(own, declaration):
             raise ValueError(f"the members or the fields of `{path}` differ from those in the caller's code")
 
 
-def _is_as_claimed(cls: Any, claim: Mapping[str, Any]) -> bool:
-    if "fields" in claim:
-        return is_named_tuple(cls) and [*cls._fields[: len(claim["fields"])]] == claim["fields"]
+def _is_as_declared(cls: Any, declaration: Mapping[str, Any]) -> bool:
+    if "fields" in declaration:
+        return is_named_tuple(cls) and [*cls._fields[: len(declaration["fields"])]] == declaration["fields"]
     members = cls.__members__ if issubclass(cls, Enum) else {}
-    return all(name in members and members[name].value == value for name, value in claim["members"].items())
+    return all(name in members and members[name].value == value for name, value in declaration["members"].items())
 
 
 class CallEncoder(Encoder):
