@@ -67,10 +67,10 @@ impl LineCounts {
         self.cancelled += 1;
     }
 
-    /// Shows the progress, once the run has lasted a few seconds. `open` tasks are in flight, and `waiting` results
-    /// wait for an earlier line. `first` is the progress of the first task that has not ended.
-    pub(super) fn progress(&mut self, open: usize, waiting: usize, first: Option<&str>, output: &Output) {
-        let mut text = format!("{} lines done, {} of them failed, {open} in progress", self.lines, self.failed);
+    /// Shows the progress, once the run has lasted a few seconds. `outstanding` tasks are in flight, and `waiting`
+    /// results wait for an earlier line. `first` is the progress of the first task that has not ended.
+    pub(super) fn progress(&mut self, outstanding: usize, waiting: usize, first: Option<&str>, output: &Output) {
+        let mut text = format!("{} lines done, {} of them failed, {outstanding} in progress", self.lines, self.failed);
         if waiting > 0 {
             text.push_str(&format!(", {waiting} finished but waiting for an earlier line"));
         }

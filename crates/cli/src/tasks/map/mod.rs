@@ -12,8 +12,8 @@
 //! to the `LinePrinter` in order. The `PrintBacklog` holds the submitter back if it gets too far ahead.
 //!
 //! The run opens a session (`WaitingSession`), and attaches its tasks to it. That is how the nodes notice that the run
-//! was killed. A task is *open* from its submission until the run has its result. The run then *acknowledges* the task,
-//! which tells the cluster that the result has been delivered.
+//! was killed. A task is *outstanding* from its submission until the run has its result. The run then *acknowledges*
+//! the task, which tells the cluster that the result has been delivered.
 //!
 //! # Invariants
 //!
@@ -75,7 +75,7 @@ use tenure_state::bounds::MAX_BYTES;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use waiter::ResultWaiter;
-use work::{LineSubmitter, OpenTasks};
+use work::{LineSubmitter, OutstandingTasks};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -240,7 +240,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
         cluster: cluster.clone(),
         settings,
-        open: OpenTasks::default(),
+        outstanding: OutstandingTasks::default(),
         // Limits how far the submitter gets ahead of the printer, given `--jobs` and the cluster's quota.
         backlog: PrintBacklog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
         // Tells the user when the run waits because the cluster is full.
@@ -286,10 +286,10 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             () = expiry(frame.timeout) => MapEnd::Expired,
             // These three run in the background. They read the progress, tell this process's own worker (if any) which
             // task it waits for, and send acknowledgements.
-            () = progress::follow(background_client, &submitter.open, &progress, &frame.output) => {
+            () = progress::follow(background_client, &submitter.outstanding, &progress, &frame.output) => {
                 unreachable!("it never ends")
             }
-            () = progress::name_first(&submitter.open, &mut wait_guard) => unreachable!("it never ends"),
+            () = progress::name_first(&submitter.outstanding, &mut wait_guard) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
 

@@ -1,6 +1,6 @@
-//! The progress that `tenure map` and `tenure job` show while they wait. They follow the oldest *open* task, that is,
-//! the oldest one that has not ended, and show the progress that its command reports, or the reason why it cannot
-//! start.
+//! The progress that `tenure map` and `tenure job` show while they wait. They follow the oldest *outstanding* task,
+//! that is, the oldest one that has not ended, and show the progress that its command reports, or the reason why it
+//! cannot start.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -11,16 +11,21 @@ use tenure_api::tasks::task;
 use tenure_api::types::{Job, ReasonCode, Task, TaskState};
 use tenure_sdk::handler::exec::WaitGuard;
 
-use super::work::OpenTasks;
+use super::work::OutstandingTasks;
 use crate::shell::output::Output;
 
 /// Keeps `shown` up to date with the progress that the command reports. Never returns.
-pub(super) async fn follow(cluster: Cluster, open: &OpenTasks, shown: &RefCell<Option<String>>, output: &Output) {
+pub(super) async fn follow(
+    cluster: Cluster,
+    outstanding: &OutstandingTasks,
+    shown: &RefCell<Option<String>>,
+    output: &Output,
+) {
     let cluster = cluster.timeout(TIMEOUT);
     let mut printed_reason = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let task = oldest_open_task(&cluster, open).await;
+        let task = oldest_outstanding_task(&cluster, outstanding).await;
         *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
         if let Some(task) = task
             && let Some(why) = why_blocked(&cluster, &task).await
@@ -43,17 +48,17 @@ pub(super) async fn warn_if_stuck(job: &Job, cluster: &Cluster, output: &Output)
     }
 }
 
-/// If this process is itself the command of a task, keeps telling its worker which task it waits for: the oldest open
-/// one. Never returns.
-pub(super) async fn name_first(open: &OpenTasks, waiting: &mut WaitGuard) {
+/// If this process is itself the command of a task, keeps telling its worker which task it waits for: the oldest
+/// outstanding one. Never returns.
+pub(super) async fn name_first(outstanding: &OutstandingTasks, waiting: &mut WaitGuard) {
     loop {
         tokio::time::sleep(INTERVAL / 2).await;
-        waiting.name(open.oldest().and_then(|id| parse::task(&id).ok()));
+        waiting.name(outstanding.oldest().and_then(|id| parse::task(&id).ok()));
     }
 }
 
-async fn oldest_open_task(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
-    cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
+async fn oldest_outstanding_task(cluster: &Cluster, outstanding: &OutstandingTasks) -> Option<Task> {
+    cluster.fetch(task::GET.at(&outstanding.oldest()?)).await.ok()
 }
 
 /// Returns the reason why a task cannot start until an operator acts. The caller only prints it and keeps waiting,

@@ -8,8 +8,8 @@
 //! 2. `fetch` gets the output. It replaces the task if the file with the output is damaged, or was lost together with
 //!    its node. This is called *remaking* the output.
 //!
-//! An at-most-once task is never replaced (`may_run_twice`). `submitter.open` has the ids of the tasks whose output the
-//! run still lacks. If the run stops early, `cancel_all` cancels them.
+//! An at-most-once task is never replaced (`may_run_twice`). `submitter.outstanding` has the ids of the tasks whose
+//! output the run still lacks. If the run stops early, `cancel_all` cancels them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,12 +53,12 @@ pub(super) struct Cancellation {
 impl ResultWaiter<'_> {
     /// Cancels the tasks that have not ended, as far as that is possible within a few seconds.
     pub(super) async fn cancel_all(&self) -> Cancellation {
-        let open = std::mem::take(&mut *self.submitter.open.lock());
+        let outstanding = std::mem::take(&mut *self.submitter.outstanding.lock());
         let reason = CancelTask { reason: "`tenure map` stopped waiting for it".to_owned() };
         let mut cancellation = Cancellation::default();
         let all = async {
             let cancel = |id: &String| self.submitter.cluster.fetch(task::CANCEL.request(id, &reason));
-            let responses = stream::iter(&open).map(|id| cancel(id).map(move |response| (id, response)));
+            let responses = stream::iter(&outstanding).map(|id| cancel(id).map(move |response| (id, response)));
             let mut responses = responses.buffer_unordered(CONCURRENT_CANCELS);
             while let Some((id, response)) = responses.next().await {
                 match response {
@@ -70,7 +70,7 @@ impl ResultWaiter<'_> {
         };
         // A user who interrupts the run does not want to wait.
         let _ = tokio::time::timeout(CANCEL_TIMEOUT, all).await;
-        Cancellation { left: open.len() - cancellation.cancelled - cancellation.ended.len(), ..cancellation }
+        Cancellation { left: outstanding.len() - cancellation.cancelled - cancellation.ended.len(), ..cancellation }
     }
 
     /// Waits until a line has ended, for as long as it takes, and fetches its output. Returns an error if the task was
@@ -93,7 +93,7 @@ impl ResultWaiter<'_> {
     async fn fetch(&self, mut ended: EndedLine) -> Result<EndedLine, Diagnostic> {
         loop {
             let fetched = self.printer.fetch(&mut ended).await;
-            self.submitter.open.lock().remove(&ended.task.id);
+            self.submitter.outstanding.lock().remove(&ended.task.id);
             let may_remake = self.may_remake(&ended);
             match self.printer.settle(&mut ended, fetched, may_remake)? {
                 NextStep::Remake => ended = self.run_again(ended).await?,
@@ -145,7 +145,7 @@ impl ResultWaiter<'_> {
 
     /// Gives a line a new task.
     async fn replace(&self, task: &mut SubmittedLine) -> Result<(), Diagnostic> {
-        self.submitter.open.lock().remove(&task.id);
+        self.submitter.outstanding.lock().remove(&task.id);
         // The old task's record is not needed any more, so the cluster may evict it.
         self.acknowledgements.add(&task.id, Vec::new());
         task.id = self.submitter.repeat(task).await?;

@@ -41,7 +41,7 @@ pub(super) struct LineSubmitter {
     /// The session of this run, which also provides the prefix of the idempotency keys. The tasks end with it.
     pub(super) presence: WaitingSession,
     pub(super) uploader: Uploader,
-    pub(super) open: OpenTasks,
+    pub(super) outstanding: OutstandingTasks,
     pub(super) backlog: PrintBacklog,
     /// The notes that tell the user when the cluster's quota is full.
     pub(super) shortage: QuotaNotes,
@@ -49,9 +49,9 @@ pub(super) struct LineSubmitter {
     pub(super) stopping: CancellationToken,
 }
 
-/// The ids of the *open* tasks: those that are recorded, but whose results this process does not have yet.
+/// The ids of the *outstanding* tasks: those that are recorded, but whose results this process does not have yet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenTasks(Arc<Mutex<BTreeSet<String>>>);
+pub(super) struct OutstandingTasks(Arc<Mutex<BTreeSet<String>>>);
 
 /// A line that was recorded or refused.
 #[derive(Debug, Default)]
@@ -193,7 +193,7 @@ impl LineSubmitter {
             let message = format!("{} tasks were recorded for {} lines", ids.len(), batch.tasks.len());
             return Err(Diagnostic::new(Code::Internal, message));
         }
-        self.open.lock().extend(ids.iter().cloned());
+        self.outstanding.lock().extend(ids.iter().cloned());
         Ok(ids)
     }
 
@@ -207,7 +207,7 @@ fn concerns_single_task(error: &Diagnostic) -> bool {
     matches!(error.code, Code::TooLarge | Code::Invalid)
 }
 
-impl OpenTasks {
+impl OutstandingTasks {
     /// Returns the task that was recorded first.
     pub(super) fn oldest(&self) -> Option<String> {
         // Ids are strings such as `t9` and `t10`, so a shorter one is older.
@@ -248,7 +248,7 @@ mod tests {
             uploader: Uploader::new(cluster.clone(), None, Packed::default(), &output),
             cluster: cluster.timeout(Duration::from_secs(60)).patient(),
             settings: NewTask::default(),
-            open: OpenTasks::default(),
+            outstanding: OutstandingTasks::default(),
             backlog: PrintBacklog::new(NonZeroU32::new(1), u64::MAX),
             shortage: QuotaNotes::new(output),
             stopping: CancellationToken::new(),
@@ -275,7 +275,7 @@ mod tests {
         }
         // One task may be in flight, and more lines wait. The submitter ends nevertheless.
         submitter.submit_all(&mut read, tasks).await.unwrap();
-        assert_eq!(*submitter.open.lock(), BTreeSet::from(["t7".to_owned()]));
+        assert_eq!(*submitter.outstanding.lock(), BTreeSet::from(["t7".to_owned()]));
         node.join().unwrap();
         drop(lines);
     }

@@ -40,7 +40,7 @@ use crate::tasks::map::counts::LineCounts;
 use crate::tasks::map::ended::EndedLine;
 use crate::tasks::map::printer::{FETCHES_MAX, LinePrinter, NextStep};
 use crate::tasks::map::progress;
-use crate::tasks::map::work::{OpenTasks, SubmittedLine};
+use crate::tasks::map::work::{OutstandingTasks, SubmittedLine};
 use crate::tasks::outputs::{CommandOutput, CopiedPrefix, OutputError};
 
 /// A reader of the results of a job.
@@ -98,7 +98,7 @@ impl<'a> Attachment<'a> {
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.handle;
         // The unfinished task that holds up the printing, and the progress that it has last reported.
-        let awaited = OpenTasks::default();
+        let awaited = OutstandingTasks::default();
         let task_progress = RefCell::new(None);
         // If this process is itself the command of a task, this guard tells its worker about the wait.
         let mut waiting = WaitGuard::begin();
@@ -170,7 +170,7 @@ impl<'a> Attachment<'a> {
     async fn print_all(
         &mut self,
         acknowledgements: &Acknowledgements,
-        awaited: &OpenTasks,
+        awaited: &OutstandingTasks,
         task_progress: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
         let mut progress_line = ProgressLine::default();

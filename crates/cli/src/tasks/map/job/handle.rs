@@ -18,7 +18,7 @@ use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
-use crate::tasks::map::work::OpenTasks;
+use crate::tasks::map::work::OutstandingTasks;
 
 /// A job that was found in the cluster, with the client for further requests.
 pub(super) struct JobHandle {
@@ -63,7 +63,7 @@ impl JobHandle {
 
     /// Shows the progress until the job has ended, and returns the job. Meanwhile, `awaited` has the id of the job's
     /// first unfinished task, so that the caller can report on that task.
-    pub(super) async fn ended(&self, awaited: &OpenTasks) -> Result<Job, Diagnostic> {
+    pub(super) async fn ended(&self, awaited: &OutstandingTasks) -> Result<Job, Diagnostic> {
         // This process may itself be the command of a task. The guard then tells that task's worker that it is waiting,
         // and `name` says for which task.
         let (mut waiting, mut progress) = (WaitGuard::begin(), ProgressLine::default());

@@ -35,7 +35,7 @@ use tenure_api::types::{CancelJob, JobState, NewJob, NewTask};
 use super::input::Input;
 use super::printer::{LinePrinter, ResultsArgs};
 use super::settings::may_run_twice;
-use super::work::OpenTasks;
+use super::work::OutstandingTasks;
 use super::{expiry, progress};
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -249,7 +249,7 @@ pub(super) async fn map(
 async fn wait(name: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let handle = JobHandle::find(name, frame).await?;
     // `progress::follow` reports on the tasks in `awaited` while `handle.ended` waits for the job.
-    let (awaited, reported) = (OpenTasks::default(), RefCell::new(None));
+    let (awaited, reported) = (OutstandingTasks::default(), RefCell::new(None));
     let job = tokio::select! {
         job = handle.ended(&awaited) => job?,
         () = progress::follow(handle.cluster.clone(), &awaited, &reported, &frame.output) => unreachable!("it never ends"),
