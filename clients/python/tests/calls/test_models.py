@@ -12,7 +12,7 @@ from test_values import loads
 
 import tenure
 from tenure._forms.values import dumps
-from tenure._workflows.inputs import places_of
+from tenure._workflows.inputs import call_indexes_of
 
 T = TypeVar("T")
 
@@ -95,7 +95,7 @@ class Models(unittest.TestCase):
         name, text = f"{__name__}:Patch", patch.model_dump_json(by_alias=True)
         released = json.dumps({"$tenure": "tenure:model", "value": [name, text]})
         assert dict(loads(released)) == dict(patch)
-        assert places_of([{"kind": "update", "input": released}], [tenure.Call("update", [patch])]) == [0]
+        assert call_indexes_of([{"kind": "update", "input": released}], [tenure.Call("update", [patch])]) == [0]
 
     def test_a_new_field_needs_a_default(self) -> None:
         text = dumps(Item(euros=1))

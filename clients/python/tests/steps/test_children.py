@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple, NewType, Optional, Typed
 
 import tenure
 from tenure._forms.annotations import fitted
-from tenure._workflows.inputs import places_of
+from tenure._workflows.inputs import call_indexes_of
 
 
 class Size(enum.IntEnum):
@@ -58,7 +58,7 @@ def move(source: Any, target: Any = None) -> None:
 
 
 def places(stored: list[str], *calls: tenure.Call[Any]) -> list[int | None]:
-    return places_of([{"kind": "move", "input": text} for text in stored], calls)
+    return call_indexes_of([{"kind": "move", "input": text} for text in stored], calls)
 
 
 class Results(unittest.TestCase):
@@ -86,7 +86,7 @@ class Inputs(unittest.TestCase):
 
     def test_the_listed_headers_name_the_arguments_of_an_earlier_signature(self) -> None:
         child = {"kind": "move", "input": "[1, 2]    ", "headers": {"tenure-names": "move(target, source)"}}
-        assert places_of([child], [move.with_args(source=2, target=1)]) == [0]
+        assert call_indexes_of([child], [move.with_args(source=2, target=1)]) == [0]
 
     def test_the_order_counts_in_a_list_and_not_in_a_set(self) -> None:
         stored = ['{"a": {"$tenure": "set", "value": [2, 1]}}', '{"a": [2, 1]}']

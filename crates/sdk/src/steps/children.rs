@@ -339,9 +339,9 @@ fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Childre
 
 /// Returns, for each stored child, the position of its input among this attempt's inputs. Pauses the task if a child
 /// matches no input.
-async fn places(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
-    match inputs.places_of(&stored.inputs) {
-        Ok(places) => places,
+async fn call_indexes(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
+    match inputs.call_indexes_of(&stored.inputs) {
+        Ok(call_indexes) => call_indexes,
         Err(child) => other_children(active, &format!("a child that the code no longer gives: {child}")).await,
     }
 }

@@ -6,12 +6,12 @@ next attempt comes to the same step, and builds the same list of *calls*, each a
 ``result`` later return what the children have produced.
 
 The calls may have another order in each attempt, so children are matched by their inputs. For each stored child,
-``places_of`` returns the *place* of its call, which is an index into the list of calls, or ``None`` if no call matches.
+``call_indexes_of`` returns the index of its call in the list of calls, or ``None`` if no call matches.
 In that case the code has changed, and the task pauses by raising ``Suspended`` with a reason.
 
 A ``Record`` is a step as the cluster stores it. Its field ``children`` only summarises the children, for example as
 ``{"total": 1000, "submitted": 600, …}``, and ``Store.children(record)`` reads them. A child's *position* is its index
-in the order of submission, which may differ from the place of its call.
+in the order of submission, which may differ from the index of its call.
 
 In a replay, a step may continue the *former children*, which the replayed task has submitted. They are matched in the
 same way. The cluster refuses the step if that leaves out a former child with finished work, and the task then pauses.
@@ -33,7 +33,7 @@ from .._submission.functions import function_of
 from ..errors import Mistake, TaskFailed
 from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call
-from .inputs import in_fixed_order, places_of
+from .inputs import call_indexes_of, in_fixed_order
 from .records import ANNOTATION, NewChild, Record, Store, as_type, checked, has_ended, reading
 
 #: The status of a child, as a node describes it.
@@ -78,13 +78,13 @@ class Children:
         # Find the calls that have no child yet. The idempotency key of a child includes its position, so a set needs
         # the same order in each attempt.
         calls = in_fixed_order(self._calls) if self._is_set else self._calls
-        submitted_places = set(self._places(list(self._store.children(record)), calls) if record else ())
-        missing = [call for place, call in enumerate(calls) if place not in submitted_places]
+        submitted_indexes = set(self._call_indexes(list(self._store.children(record)), calls) if record else ())
+        missing = [call for call_index, call in enumerate(calls) if call_index not in submitted_indexes]
 
         # Submit them after the existing children. `checked` makes sure that `undo` is a call.
         undo = None if undo is None else checked(undo, "`undo`")
-        new = self._continuing(missing, former, len(submitted_places)) if former else [*map(NewChild, missing)]
-        return self._store.add_children(self._name, new, len(submitted_places), undo, given(options))
+        new = self._continuing(missing, former, len(submitted_indexes)) if former else [*map(NewChild, missing)]
+        return self._store.add_children(self._name, new, len(submitted_indexes), undo, given(options))
 
     def _continuing(self, calls: Sequence[Call[Any]], former: Mapping[str, Any], submitted: int) -> list[NewChild]:
         """Give each call that matches a former child the position of that child. The other calls fill the gaps.
@@ -96,12 +96,12 @@ class Children:
         former_step = {"name": self._name, "is_reached": False, "children": former}
         children = list(islice(self._store.children(former_step), submitted, submitted + len(calls)))
         # Each former child's position goes to its matching call, or else to the next call without a match.
-        places = places_of(children, calls)
-        taken = set(places)
-        unmatched = (NewChild(call) for place, call in enumerate(calls) if place not in taken)
+        call_indexes = call_indexes_of(children, calls)
+        taken = set(call_indexes)
+        unmatched = (NewChild(call) for call_index, call in enumerate(calls) if call_index not in taken)
         new = [
-            next(unmatched) if place is None else NewChild(calls[place], former_child)
-            for place, former_child in zip(places, children)
+            next(unmatched) if call_index is None else NewChild(calls[call_index], former_child)
+            for call_index, former_child in zip(call_indexes, children)
         ]
         return [*new, *unmatched]
 
@@ -112,8 +112,10 @@ class Children:
         if "only" in record.get("children", ()):
             record = {**record, "children": {**record["children"], "only": None}}
         children = list(self._store.children(record))
-        by_place = dict(zip(self._places(children, self._calls), children))
-        return [_child_outcome(self._name, by_place[place], call.kind) for place, call in enumerate(self._calls)]
+        by_index = dict(zip(self._call_indexes(children, self._calls), children))
+        return [
+            _child_outcome(self._name, by_index[call_index], call.kind) for call_index, call in enumerate(self._calls)
+        ]
 
     def result(self, record: Record) -> Any:
         """Return the result of the only child.
@@ -127,13 +129,13 @@ class Children:
             raise outcome
         return outcome
 
-    def _places(self, children: Sequence[Child], calls: Sequence[Call[Any]]) -> list[int | None]:
+    def _call_indexes(self, children: Sequence[Child], calls: Sequence[Call[Any]]) -> list[int | None]:
         """Return the position of the call of each child. The task pauses if a child has none."""
-        places = places_of(children, calls)
-        if None in places:
-            unmatched = children[places.index(None)]
+        call_indexes = call_indexes_of(children, calls)
+        if None in call_indexes:
+            unmatched = children[call_indexes.index(None)]
             raise self._pause_for_difference(f"a child that the code no longer gives: {_shown(unmatched)}")
-        return places
+        return call_indexes
 
     def _pause_for_difference(self, difference: str) -> Suspended:
         remedy = "give it the same inputs in each attempt, or put the change behind `patched`"

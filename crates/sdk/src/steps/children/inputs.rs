@@ -43,8 +43,8 @@ impl ChildInputs {
     }
 
     /// Returns the position of the input of each stored child, or the first child that has none.
-    pub(super) fn places_of<'a>(&'a self, stored: &'a [Input]) -> Result<Vec<usize>, &'a Input> {
-        self.matches(stored).into_iter().zip(stored).map(|(place, child)| place.ok_or(child)).collect()
+    pub(super) fn call_indexes_of<'a>(&'a self, stored: &'a [Input]) -> Result<Vec<usize>, &'a Input> {
+        self.matches(stored).into_iter().zip(stored).map(|(call_index, child)| call_index.ok_or(child)).collect()
     }
 
     /// Returns the tasks in the order in which a replay submits them. A task that matches one of the `former` children
@@ -55,11 +55,11 @@ impl ChildInputs {
         for task in &tasks {
             inputs.push(&task.spec);
         }
-        let places = inputs.matches(&former[..former.len().min(tasks.len())]);
+        let call_indexes = inputs.matches(&former[..former.len().min(tasks.len())]);
         let mut tasks: Vec<Option<TaskDefinition>> = tasks.into_iter().map(Some).collect();
         let mut arranged = Vec::new();
-        for (place, child) in places.into_iter().zip(former) {
-            let mut task = place.and_then(|place| tasks[place].take());
+        for (call_index, child) in call_indexes.into_iter().zip(former) {
+            let mut task = call_index.and_then(|call_index| tasks[call_index].take());
             if let Some(task) = &mut task {
                 task.spec.payload = child.payload.clone();
             }
@@ -75,16 +75,20 @@ impl ChildInputs {
         // An input is compared by its fingerprint, or by its bytes if it cannot be decoded.
         let value = |input: &'a Input| (&input.kind, (self.fingerprint)(&input.payload).ok_or(&input.payload));
         // Most inputs have the same bytes in each attempt, and need no decoding.
-        let places = self.places_by(stored, |input| input);
-        if places.contains(&None) { self.places_by(stored, value) } else { places }
+        let call_indexes = self.call_indexes_by(stored, |input| input);
+        if call_indexes.contains(&None) { self.call_indexes_by(stored, value) } else { call_indexes }
     }
 
     /// Like `matches`, but two inputs count as equal if they have the same `key`.
-    fn places_by<'a, K: Hash + Eq>(&'a self, stored: &'a [Input], key: impl Fn(&'a Input) -> K) -> Vec<Option<usize>> {
+    fn call_indexes_by<'a, K: Hash + Eq>(
+        &'a self,
+        stored: &'a [Input],
+        key: impl Fn(&'a Input) -> K,
+    ) -> Vec<Option<usize>> {
         let mut unmatched_positions: HashMap<K, Vec<usize>> = HashMap::new();
         // In reverse, so that `pop` returns the positions of equal inputs in ascending order.
-        for (place, input) in self.given.iter().enumerate().rev() {
-            unmatched_positions.entry(key(input)).or_default().push(place);
+        for (call_index, input) in self.given.iter().enumerate().rev() {
+            unmatched_positions.entry(key(input)).or_default().push(call_index);
         }
         stored.iter().map(|child| unmatched_positions.get_mut(&key(child)).and_then(Vec::pop)).collect()
     }
@@ -104,20 +108,20 @@ mod tests {
     use super::super::fingerprint;
     use super::*;
 
-    fn places(given: &[&'static str], stored_kind: &str, stored: &[&'static str]) -> Option<Vec<usize>> {
+    fn call_indexes(given: &[&'static str], stored_kind: &str, stored: &[&'static str]) -> Option<Vec<usize>> {
         let all = |kind: &str, texts: &[&'static str]| {
             Vec::from_iter(texts.iter().map(|text| Input { kind: kind.into(), payload: Bytes::from(*text) }))
         };
         let inputs = ChildInputs { given: all("pack", given), fingerprint: fingerprint::of::<serde_json::Value> };
-        inputs.places_of(&all(stored_kind, stored)).ok()
+        inputs.call_indexes_of(&all(stored_kind, stored)).ok()
     }
 
     #[test]
     fn each_child_has_an_input_of_its_own() {
-        assert_eq!(places(&["1", "2", "1", "1"], "pack", &["2", "1", "1"]), Some(vec![1, 0, 2]));
-        assert_eq!(places(&["tea", r#"{"a":1,"b":2}"#], "pack", &[r#"{"b":2,"a":1}"#, "tea"]), Some(vec![1, 0]));
-        assert_eq!(places(&["1", "2"], "pack", &["1", "1"]), None);
-        assert_eq!(places(&["tea"], "pack", &["milk"]), None);
-        assert_eq!(places(&["1"], "ship", &["1"]), None);
+        assert_eq!(call_indexes(&["1", "2", "1", "1"], "pack", &["2", "1", "1"]), Some(vec![1, 0, 2]));
+        assert_eq!(call_indexes(&["tea", r#"{"a":1,"b":2}"#], "pack", &[r#"{"b":2,"a":1}"#, "tea"]), Some(vec![1, 0]));
+        assert_eq!(call_indexes(&["1", "2"], "pack", &["1", "1"]), None);
+        assert_eq!(call_indexes(&["tea"], "pack", &["milk"]), None);
+        assert_eq!(call_indexes(&["1"], "ship", &["1"]), None);
     }
 }

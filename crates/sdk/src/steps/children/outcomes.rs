@@ -13,8 +13,8 @@ use std::fmt;
 use tenure_protocol::TaskId;
 use tenure_state::{StepRecord, TaskView};
 
+use super::call_indexes;
 use super::inputs::ChildInputs;
-use super::places;
 use super::stored::{self, StoredChildren};
 use crate::error::{Error, TaskEnd};
 use crate::handler::conversions::wrappable;
@@ -78,11 +78,11 @@ impl<T: Send> ChildOutcomeReader<T> {
     pub(super) async fn all(&self, active: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
         let stored = stored_children(active, active.wait_for_outcome(record).await).await;
         // For each stored child, the position of its input among the inputs of this attempt.
-        let places = places(active, &self.inputs, &stored).await;
+        let call_indexes = call_indexes(active, &self.inputs, &stored).await;
         let outcomes = self.read(active, stored.tasks).await;
-        let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
-        placed.sort_unstable_by_key(|(place, _)| *place);
-        placed.into_iter().map(|(_, outcome)| outcome).collect()
+        let mut indexed: Vec<_> = call_indexes.into_iter().zip(outcomes).collect();
+        indexed.sort_unstable_by_key(|(call_index, _)| *call_index);
+        indexed.into_iter().map(|(_, outcome)| outcome).collect()
     }
 
     /// Waits for the only child of a `call`, and returns its outcome. The name of the step identifies the child, so its
@@ -95,8 +95,8 @@ impl<T: Send> ChildOutcomeReader<T> {
             Some(member) => StoredChildren::only(*member),
             None => stored_children(active, record).await,
         };
-        // `places_of` fails with a description of the stored child if it matches no input of this attempt.
-        if let Err(child) = self.inputs.places_of(&stored.inputs) {
+        // `call_indexes_of` fails with a description of the stored child if it matches no input of this attempt.
+        if let Err(child) = self.inputs.call_indexes_of(&stored.inputs) {
             let name = quoted(&active.name);
             active.cx.log(format!(
                 "the step {name} returns the outcome of {child}, although the code now gives another child"

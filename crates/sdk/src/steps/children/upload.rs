@@ -20,7 +20,7 @@ use tenure_state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition}
 
 use super::inputs::ChildInputs;
 use super::stored::{self, StoredChildren};
-use super::{other_children, places};
+use super::{call_indexes, other_children};
 use crate::error::Error;
 use crate::handler::task_cx::TaskCxInternals as _;
 use crate::steps::active_step::{ActiveStep, is_finished};
@@ -76,9 +76,9 @@ impl<'a, T> ChildUpload<'a, T> {
         // them.
         let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
         let all = active.value_or_halt(self.encode_rest()).await;
-        // `places` returns, for each stored child, the position of the input that it matches, so these inputs are
+        // `call_indexes` returns, for each stored child, the position of the input that it matches, so these inputs are
         // submitted already. It pauses the task if a stored child matches no input.
-        let submitted: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
+        let submitted: HashSet<usize> = call_indexes(active, &self.inputs, &stored).await.into_iter().collect();
         self.unsent = (0..).zip(all).filter(|(index, _)| !submitted.contains(index)).map(|(_, task)| task).collect();
         self.send(active, submitted.len() as u64).await
     }
