@@ -1,8 +1,8 @@
 //! Tells the cluster which outputs have arrived, so that it may evict them when it is short of space.
 //!
-//! A run without `--job` *acknowledges* a task when it has its output. The cluster may then evict the task's record, so
-//! a run can have more lines than the quota could hold. A job keeps its records, but the nodes may delete the output
-//! files that `--results` has saved. The API calls that acknowledgement a *delivery*.
+//! An invocation without `--job` *acknowledges* a task when it has its output. The cluster may then evict the task's
+//! record, so an invocation can have more lines than the quota could hold. A job keeps its records, but the nodes may
+//! delete the output files that `--results` has saved. The API calls that acknowledgement a *delivery*.
 //!
 //! # Invariants
 //!
@@ -75,8 +75,8 @@ impl Acknowledgements {
     }
 
     async fn request(&self, tasks: Vec<String>) -> Result<(), Diagnostic> {
-        // A directory that cannot be listed cannot be synced. A job then keeps its files. A run without a job ignores
-        // the failure, because the cluster would otherwise fill up with its records.
+        // A directory that cannot be listed cannot be synced. A job then keeps its files. An invocation without a job
+        // ignores the failure, because the cluster would otherwise fill up with its records.
         let is_synced = sync(Vec::from_iter(self.directory.clone())).await;
         match &self.job {
             Some(_) if !is_synced => Ok(()),

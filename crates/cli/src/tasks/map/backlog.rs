@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 use super::ended::EndedLine;
 
-/// The unprinted lines of a run, by their numbers.
+/// The unprinted lines of an invocation, by their numbers.
 #[derive(Debug)]
 pub(super) struct PrintBacklog {
     lines: watch::Sender<BacklogLines>,
@@ -55,8 +55,8 @@ struct BacklogLines {
 }
 
 impl PrintBacklog {
-    /// Creates a backlog for the value of `--jobs`. Without that flag, the run starts cautiously: until results arrive,
-    /// each output is expected to have the maximum size.
+    /// Creates a backlog for the value of `--jobs`. Without that flag, the invocation starts cautiously: until results
+    /// arrive, each output is expected to have the maximum size.
     pub(super) fn new(jobs: Option<NonZeroU32>, quota_bytes: u64) -> Self {
         let window = jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
         let lines =

@@ -1,17 +1,18 @@
-//! The part of `tenure map` that collects the results, prints them in order, and saves them if the run stops early.
+//! The part of `tenure map` that collects the results, prints them in order, and saves them if the invocation stops
+//! early.
 //!
 //! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. The tasks finish in
 //! any order, so a result waits in a buffer of this process, the *backlog*, until the results of all earlier lines are
 //! printed. The *first* line is the earliest one that is not printed yet. To *acknowledge* a task tells the cluster
-//! that the run has its result, so that the record may be evicted.
+//! that the invocation has its result, so that the record may be evicted.
 //!
 //! The output of a command can be *missing*, for example if the node that stored it is lost. The line may then be
 //! *remade*: it is submitted again to recreate the output.
 //!
 //! A line arrives through the channel `recorded` once its task is submitted. `print_all` asks the `waiter` for a future
 //! that waits for that task, `receive` puts the result into the backlog, and `print_first` prints it. The waiter also
-//! gives access to the other parts of the run: the `submitter` with its backlog, the `printer`, and the queue of
-//! `acknowledgements`. If the run ends early, `stop` prints what it can.
+//! gives access to the other parts of the invocation: the `submitter` with its backlog, the `printer`, and the queue of
+//! `acknowledgements`. If the invocation ends early, `stop` prints what it can.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ use super::work::SubmittedLine;
 use crate::shell::output::{Format, Output};
 use crate::tasks::outputs::CopiedPrefix;
 
-/// The results of a run, from the submission of their tasks until they are printed.
+/// The results of an invocation, from the submission of their tasks until they are printed.
 pub(super) struct Collector<'a> {
     pub(super) waiter: &'a ResultWaiter<'a>,
     /// The newly submitted lines. The channel is unbounded because the backlog limits their number.
@@ -44,7 +45,7 @@ pub(super) struct Collector<'a> {
     /// The part of the first line's output that is already printed, so that it is not printed twice if the line is
     /// remade.
     pub(super) copied: CopiedPrefix,
-    /// The number of further failed lines at which the run stops.
+    /// The number of further failed lines at which the invocation stops.
     pub(super) failures_left: Option<u64>,
 }
 
@@ -76,7 +77,7 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Ends the run early, and cancels the unfinished tasks.
+    /// Ends the invocation early, and cancels the unfinished tasks.
     ///
     /// With JSON output, it prints all finished lines, even out of order, because each object names its line. After too
     /// many failures, it prints the finished lines in any format, because the failed lines may be behind a slow line,

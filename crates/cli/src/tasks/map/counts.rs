@@ -67,8 +67,8 @@ impl LineCounts {
         self.cancelled += 1;
     }
 
-    /// Shows the progress, once the run has lasted a few seconds. `outstanding` tasks are in flight, and `waiting`
-    /// results wait for an earlier line. `first` is the progress of the first task that has not ended.
+    /// Shows the progress, once the invocation has lasted a few seconds. `outstanding` tasks are in flight, and
+    /// `waiting` results wait for an earlier line. `first` is the progress of the first task that has not ended.
     pub(super) fn progress(&mut self, outstanding: usize, waiting: usize, first: Option<&str>, output: &Output) {
         let mut text = format!("{} lines done, {} of them failed, {outstanding} in progress", self.lines, self.failed);
         if waiting > 0 {
@@ -80,7 +80,7 @@ impl LineCounts {
         self.progress.show(&text, output);
     }
 
-    /// Adds the progress of the run to an error.
+    /// Adds the progress of the invocation to an error.
     pub(super) fn add_to_error(self, error: Diagnostic) -> Diagnostic {
         let progress = format!("{} lines were done, and their outputs printed", self.lines);
         if error.code.is_retryable() {
@@ -91,7 +91,7 @@ impl LineCounts {
         error.cause(progress)
     }
 
-    /// Prints the summary of the run, and returns its exit code.
+    /// Prints the summary of the invocation, and returns its exit code.
     pub(super) fn finish(self, output: &Output) -> Exit {
         let flag = self.retries.map(|retries| format!(" (--retries {retries})")).unwrap_or_default();
         let retried = format!("lines were run more than once, because the command failed{flag}");

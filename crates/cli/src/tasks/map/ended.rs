@@ -88,7 +88,7 @@ impl EndedLine {
     }
 
     /// Records the outcome of fetching or printing the output. If only this line's output is missing or incomplete, the
-    /// reason goes into `lack`. Any other error concerns the whole run, and is returned.
+    /// reason goes into `lack`. Any other error concerns the whole invocation, and is returned.
     pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
         self.is_missing |= matches!(transfer, Err(OutputError::Missing(_)));
         match transfer {

@@ -5,20 +5,21 @@
 //! find /usr/share/doc -type f | tenure map -- sha256sum {} > SUMS
 //! ```
 //!
-//! With `--job`, the cluster owns the run: see [`job`]. The rest of this text is about a run without `--job`.
+//! With `--job`, the cluster owns the invocation: see [`job`]. The rest of this text is about an invocation without
+//! `--job`.
 //!
 //! A *run* is one invocation of `tenure map`. Its two halves work concurrently. The `LineSubmitter` submits a task for
 //! each line of the `Input`. The `Collector` waits for these tasks through the `ResultWaiter`, and passes their results
 //! to the `LinePrinter` in order. The `PrintBacklog` holds the submitter back if it gets too far ahead.
 //!
-//! The run opens a session (`WaitingSession`), and attaches its tasks to it. That is how the nodes notice that the run
-//! was killed. A task is *outstanding* from its submission until the run has its result. The run then *acknowledges*
-//! the task, which tells the cluster that the result has been delivered.
+//! The invocation opens a session (`WaitingSession`), and attaches its tasks to it. That is how the nodes notice that
+//! the invocation was killed. A task is *outstanding* from its submission until the invocation has its result. The
+//! invocation then *acknowledges* the task, which tells the cluster that the result has been delivered.
 //!
 //! # Invariants
 //!
 //! * A line becomes one task, even if its submission is repeated. The idempotency key of the task names the session of
-//!   the run and the number of the line.
+//!   the invocation and the number of the line.
 //! * The output of each command is printed unchanged, as a whole and in order, also if the command failed. Failed
 //!   lines are listed on stderr and make the exit code 1.
 //! * A line whose output is lost with its node runs again, unless it runs at most once. An output that stays
@@ -28,10 +29,10 @@
 //!   the input may be endless.
 //! * A task is acknowledged when its output has arrived, or when its line is submitted again as a new task. The
 //!   cluster may then evict its record when it nears the quota. A large output is only fetched when it is printed.
-//! * When a run ends, all of its tasks that have not ended are cancelled, even those whose submission was in flight.
-//!   If the run is killed, the nodes cancel them.
-//! * If a node dies, the run takes longer, and nothing else happens. This is also true for the node that the run
-//!   talks to.
+//! * When an invocation ends, all of its tasks that have not ended are cancelled, even those whose submission was in
+//!   flight. If the invocation is killed, the nodes cancel them.
+//! * If a node dies, the invocation takes longer, and nothing else happens. This is also true for the node that the
+//!   invocation talks to.
 
 mod acknowledgements;
 mod backlog;
@@ -204,12 +205,13 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         return job::map(name, input, settings, new_job, printer, frame).await;
     }
 
-    // Without `--job`, this process owns the run. It sets up the submitter and the collector, runs them, and cleans up.
+    // Without `--job`, this process owns the invocation. It sets up the submitter and the collector, runs them, and
+    // cleans up.
     let mut counts = LineCounts::new(settings.retries);
     let base_cluster = frame.cluster()?;
     // If this process is itself the command of a task, its worker learns that it waits for other tasks.
     let mut wait_guard = WaitGuard::begin();
-    // Only here is an unreachable cluster an error. Later, the run waits for it.
+    // Only here is an unreachable cluster an error. Later, the invocation waits for it.
     if let Err(error) = base_cluster.fetch(status::STATUS.at(())).await
         && error.code == Code::Unreachable
     {
@@ -221,7 +223,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
 
     // Set up the clients, the printer and the submitter.
     let output = frame.output.clone();
-    // The run waits for a cluster without a quorum for at least as long as its tasks survive an outage.
+    // The invocation waits for a cluster without a quorum for at least as long as its tasks survive an outage.
     let outage_timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     // A `patient` client retries until its timeout, even if every node refuses the connection. `noting` tells the user
     // when no node has responded for some seconds.
@@ -243,7 +245,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         outstanding: OutstandingTasks::default(),
         // Limits how far the submitter gets ahead of the printer, given `--jobs` and the cluster's quota.
         backlog: PrintBacklog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
-        // Tells the user when the run waits because the cluster is full.
+        // Tells the user when the invocation waits because the cluster is full.
         shortage: QuotaNotes::new(frame.output.clone()),
         stopping: CancellationToken::new(),
     };
@@ -309,7 +311,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         ended
     };
 
-    // End the session, and report how the run has ended.
+    // End the session, and report how the invocation has ended.
     submitter.presence.end().await;
     match ended {
         MapEnd::Finished(Ok(())) => Ok(counts.finish(&frame.output)),
@@ -320,7 +322,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
 }
 
-/// The way in which a run ended.
+/// The way in which an invocation ended.
 enum MapEnd {
     Finished(Result<(), Diagnostic>),
     Interrupted(Exit),
@@ -335,11 +337,11 @@ async fn expiry(timeout: Option<Duration>) {
     }
 }
 
-/// Time without a quorum after which a run gives up, beyond the outage that its tasks survive.
+/// Time without a quorum after which an invocation gives up, beyond the outage that its tasks survive.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit for the last acknowledgements of a run.
+/// Time limit for the last acknowledgements of an invocation.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time limit for reading the quota. Without a response, a run assumes the default quota.
+/// Time limit for reading the quota. Without a response, an invocation assumes the default quota.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,8 +8,8 @@
 //! cannot be delivered whole. A line that could not be submitted has no task, so its task id is empty.
 //!
 //! A line takes two steps, with or without `--job`. [`LinePrinter::fetch`] runs for many lines concurrently, and
-//! [`LinePrinter::deliver`] follows in the order of the lines. If the output turns out to be missing in either step, the
-//! caller *remakes* it: it runs the line again as another task.
+//! [`LinePrinter::deliver`] follows in the order of the lines. If the output turns out to be missing in either step,
+//! the caller *remakes* it: it runs the line again as another task.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) struct ResultsArgs {
     results: Option<PathBuf>,
 }
 
-/// The destination of the lines of a run.
+/// The destination of the lines of an invocation.
 pub(super) struct LinePrinter {
     pub(super) outputs: OutputFetcher,
     /// The directory of `--results`.
@@ -72,7 +72,7 @@ impl LinePrinter {
         })
     }
 
-    /// Takes the results directory, if there is one, for the job or the run with this identity.
+    /// Takes the results directory, if there is one, for the job or the invocation with this identity.
     pub(super) fn claim_directory(&self, owner: String) -> Result<(), Diagnostic> {
         self.folder.as_ref().map_or(Ok(()), |folder| folder.claim(owner))
     }
@@ -143,7 +143,7 @@ impl LinePrinter {
         Ok(next_step)
     }
 
-    /// Decides what follows the fetching or printing of an output. An error concerns the whole run.
+    /// Decides what follows the fetching or printing of an output. An error concerns the whole invocation.
     pub(super) fn settle(
         &self,
         ended: &mut EndedLine,

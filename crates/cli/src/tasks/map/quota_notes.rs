@@ -8,7 +8,7 @@ use tenure_api::diagnostic::{Code, Diagnostic, ErrorReason};
 
 use crate::shell::output::Output;
 
-/// The notes of a run about a full cluster.
+/// The notes of an invocation about a full cluster.
 pub(super) struct QuotaNotes {
     output: Output,
     last_note_at: Cell<Option<Instant>>,
@@ -19,7 +19,7 @@ impl QuotaNotes {
         Self { output, last_note_at: Cell::new(None) }
     }
 
-    /// Tells the user why the run waits, unless that was done a short time ago.
+    /// Tells the user why the invocation waits, unless that was done a short time ago.
     pub(super) fn note(&self, why: &str) {
         if self.last_note_at.get().is_none_or(|at| at.elapsed() >= NOTE_INTERVAL) {
             self.last_note_at.set(Some(Instant::now()));

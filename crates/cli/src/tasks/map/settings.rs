@@ -35,13 +35,13 @@ pub(super) fn at_a_time(text: &str) -> Result<NonZeroU32, &'static str> {
         .map_err(|_| "use a number of at least 1; to start no further task of a job, use `tenure job pause NAME`")
 }
 
-/// Returns true if a run may repeat a line whose result or output is lost.
+/// Returns true if an invocation may repeat a line whose result or output is lost.
 pub(super) fn may_run_twice(task: &NewTask) -> bool {
     task.delivery != Some(Delivery::AtMostOnce)
 }
 
-/// Refuses settings that a node would refuse for every line. Otherwise the run would report the same error for each
-/// line of its input, which may be endless.
+/// Refuses settings that a node would refuse for every line. Otherwise the invocation would report the same error for
+/// each line of its input, which may be endless.
 fn check(task: &NewTask) -> Result<(), Diagnostic> {
     task.definition()?.check().map_err(|why| Error::from(why).into())
 }
@@ -52,9 +52,9 @@ pub(super) const RETRIES: u32 = 2;
 /// Wait before the first retry of a command, in milliseconds.
 pub(super) const BACKOFF_MS: u64 = 250;
 
-/// Minimum time that records are kept: twice the minute for which a run waits for a response. With less, a result could
-/// expire before the run has read it. Its idempotency key would expire with it, so a repeated submission would run the
-/// line twice.
+/// Minimum time that records are kept: twice the minute for which an invocation waits for a response. With less, a
+/// result could expire before the invocation has read it. Its idempotency key would expire with it, so a repeated
+/// submission would run the line twice.
 const KEEP_MIN: Duration = Duration::from_secs(120);
 
 #[cfg(test)]

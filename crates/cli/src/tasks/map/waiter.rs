@@ -4,12 +4,12 @@
 //! `wait` takes two steps, and each of them may give the line a new task (`replace`):
 //!
 //! 1. `result_of` waits for the task to end. It replaces the task if the cluster was too full to store the result, or
-//!    has cancelled the task because the run's session had ended.
+//!    has cancelled the task because the invocation's session had ended.
 //! 2. `fetch` gets the output. It replaces the task if the file with the output is damaged, or was lost together with
 //!    its node. This is called *remaking* the output.
 //!
 //! An at-most-once task is never replaced (`may_run_twice`). `submitter.outstanding` has the ids of the tasks whose
-//! output the run still lacks. If the run stops early, `cancel_all` cancels them.
+//! output the invocation still lacks. If the invocation stops early, `cancel_all` cancels them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,17 +30,17 @@ use super::work::{LineSubmitter, SubmittedLine};
 use crate::tasks::attached::is_given_up;
 use crate::tasks::history;
 
-/// The waits of a run for the ends of its tasks.
+/// The waits of an invocation for the ends of its tasks.
 pub(super) struct ResultWaiter<'a> {
     pub(super) submitter: &'a LineSubmitter,
     pub(super) printer: &'a LinePrinter,
     /// Reports the end of each task.
     pub(super) ends: EndWatcher,
-    /// The tasks whose records the run does not need any more.
+    /// The tasks whose records the invocation does not need any more.
     pub(super) acknowledgements: Acknowledgements,
 }
 
-/// The result of cancelling the unfinished tasks of a run that stops.
+/// The result of cancelling the unfinished tasks of an invocation that stops.
 #[derive(Default)]
 pub(super) struct Cancellation {
     pub(super) cancelled: usize,
@@ -68,13 +68,13 @@ impl ResultWaiter<'_> {
                 }
             }
         };
-        // A user who interrupts the run does not want to wait.
+        // A user who interrupts the invocation does not want to wait.
         let _ = tokio::time::timeout(CANCEL_TIMEOUT, all).await;
         Cancellation { left: outstanding.len() - cancellation.cancelled - cancellation.ended.len(), ..cancellation }
     }
 
     /// Waits until a line has ended, for as long as it takes, and fetches its output. Returns an error if the task was
-    /// cancelled because the run is stopping.
+    /// cancelled because the invocation is stopping.
     pub(super) async fn wait(&self, task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         self.fetch(self.result_of(task).await?).await
     }
@@ -111,7 +111,7 @@ impl ResultWaiter<'_> {
 
     /// Waits until a line has its final task, and that task has ended. The line is submitted again, if it may run
     /// twice, when the cluster has dropped its work: either the cluster was too full for the result, or it has
-    /// cancelled ("given up") the task because the session of this run had ended.
+    /// cancelled ("given up") the task because the session of this invocation had ended.
     async fn result_of(&self, mut task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         // A line that could not be turned into a command has no task to wait for.
         if let Some(why) = task.line.refusal.take() {
@@ -121,13 +121,15 @@ impl ResultWaiter<'_> {
         loop {
             let view = self.end_of(&task.id).await?;
             attempts += history::tries(&view);
-            // If the run is stopping, it has probably cancelled the task itself, and `check_running` returns an error.
+            // If the invocation is stopping, it has probably cancelled the task itself, and `check_running` returns an
+            // error.
             if view.state == TaskState::Cancelled {
                 self.submitter.check_running()?;
             }
             if is_given_up(&view) {
-                // `presence` has the session that shows the cluster that this run still waits. The task's idempotency
-                // key names the ended session. Forget that session, so that the next tasks belong to a new one.
+                // `presence` has the session that shows the cluster that this invocation still waits. The task's
+                // idempotency key names the ended session. Forget that session, so that the next tasks belong to a new
+                // one.
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
             }
             let is_refused = is_result_refused(&view);

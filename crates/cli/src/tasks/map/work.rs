@@ -1,8 +1,8 @@
-//! Submits one task for each line of a run, and waits while the cluster's quota is full.
+//! Submits one task for each line of an invocation, and waits while the cluster's quota is full.
 //!
 //! A *run* is one execution of `tenure map` without `--job`. Its `backlog` has the lines that are submitted but not
 //! printed yet, and decides when the next line may be submitted. Each task's idempotency key consists of a `prefix`,
-//! which names the session of the run, and the number of its line. A task is *recorded* once it is stored.
+//! which names the session of the invocation, and the number of its line. A task is *recorded* once it is stored.
 //!
 //! The functions call each other in this order:
 //!
@@ -13,7 +13,7 @@
 //! * `try_record` sends one request.
 //!
 //! `repeat` is a second entry point, for a line that must run again as a new task. That happens if the cluster had no
-//! space for its result, or has cancelled its task because the session of the run had ended.
+//! space for its result, or has cancelled its task because the session of the invocation had ended.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,19 +33,19 @@ use super::quota_notes::{QuotaNotes, is_full};
 use crate::tasks::attached::WaitingSession;
 use crate::tasks::sending::{SentPath, Uploader};
 
-/// The part of a run that records tasks.
+/// The part of an invocation that records tasks.
 pub(super) struct LineSubmitter {
     pub(super) cluster: Cluster,
     /// A task with the settings that all lines share.
     pub(super) settings: NewTask,
-    /// The session of this run, which also provides the prefix of the idempotency keys. The tasks end with it.
+    /// The session of this invocation, which also provides the prefix of the idempotency keys. The tasks end with it.
     pub(super) presence: WaitingSession,
     pub(super) uploader: Uploader,
     pub(super) outstanding: OutstandingTasks,
     pub(super) backlog: PrintBacklog,
     /// The notes that tell the user when the cluster's quota is full.
     pub(super) shortage: QuotaNotes,
-    /// Cancelled when the run stops early.
+    /// Cancelled when the invocation stops early.
     pub(super) stopping: CancellationToken,
 }
 
@@ -62,8 +62,8 @@ pub(super) struct SubmittedLine {
 }
 
 impl LineSubmitter {
-    /// Records a task for every line, in batches, whenever the backlog has capacity. When the run stops, it returns as
-    /// soon as the last submission has a response.
+    /// Records a task for every line, in batches, whenever the backlog has capacity. When the invocation stops, it
+    /// returns as soon as the last submission has a response.
     pub(super) async fn submit_all(
         &self,
         lines: &mut mpsc::Receiver<Result<InputItem, Diagnostic>>,
@@ -76,7 +76,7 @@ impl LineSubmitter {
                 self.backlog.wait_for_capacity().await;
                 Some(line)
             };
-            // `None` if the input has ended or the run is stopping.
+            // `None` if the input has ended or the invocation is stopping.
             let mut next = self.stopping.run_until_cancelled(next_line).await.flatten();
             if next.is_none() {
                 return Ok(());
@@ -109,7 +109,7 @@ impl LineSubmitter {
         Ok(self.record_when_room(&NewTasks { tasks: vec![spec] }, &Vec::from_iter(&task.line.sent)).await?.remove(0))
     }
 
-    /// Returns an error if the run is stopping.
+    /// Returns an error if the invocation is stopping.
     pub(super) fn check_running(&self) -> Result<(), Diagnostic> {
         if self.stopping.is_cancelled() {
             Err(Diagnostic::new(Code::Interrupted, "the run has stopped"))
@@ -140,7 +140,7 @@ impl LineSubmitter {
                     String::new()
                 })
             };
-            // The receiver is closed only if the run has ended for another reason, which is reported there.
+            // The receiver is closed only if the invocation has ended for another reason, which is reported there.
             let _ = tasks.send(SubmittedLine { line, id });
         }
         Ok(())

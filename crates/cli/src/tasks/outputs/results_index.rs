@@ -1,8 +1,8 @@
 //! The index of the directory of `--results`: one JSON object for each stdout file, with the input line that has
 //! produced it.
 //!
-//! An entry is appended as soon as its file is saved, so the index also covers a run that is killed. The last entry for
-//! a file counts. At the end of a run, the index is sorted, and outdated entries are removed.
+//! An entry is appended as soon as its file is saved, so the index also covers an invocation that is killed. The last
+//! entry for a file counts. At the end of an invocation, the index is sorted, and outdated entries are removed.
 //!
 //! The file is hidden, because a script may read the outputs with `cat DIR/*`.
 
