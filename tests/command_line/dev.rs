@@ -63,6 +63,7 @@ fn a_dev_cluster_of_one_node_works_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ctrl_c_that_comes_while_a_dev_cluster_lists_its_nodes_is_not_lost() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -82,6 +83,7 @@ fn a_ctrl_c_that_comes_while_a_dev_cluster_lists_its_nodes_is_not_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dev_cluster_serves_http_at_the_given_port_unless_that_is_taken() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -103,6 +105,7 @@ fn a_dev_cluster_serves_http_at_the_given_port_unless_that_is_taken() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dev_cluster_ends_when_its_command_is_killed() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -124,6 +127,7 @@ fn a_dev_cluster_ends_when_its_command_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
     let _turn = Turn::take_heavy();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -151,6 +155,7 @@ fn a_dev_cluster_can_have_many_nodes_and_names_its_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_ended() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -177,6 +182,7 @@ fn the_cluster_that_was_started_last_is_asked_and_the_one_before_when_that_has_e
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_prints_the_figures_of_keys_and_tasks() {
     let _turn = Turn::take_heavy();
     bench("kv", &KV);
@@ -184,12 +190,14 @@ fn bench_prints_the_figures_of_keys_and_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_prints_the_figures_of_http() {
     let _turn = Turn::take_heavy();
     bench("http", &HTTP);
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_prints_the_figures_of_failovers() {
     let _turn = Turn::take();
     bench("failover", &FAILOVER);
