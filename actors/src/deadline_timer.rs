@@ -79,7 +79,7 @@ const EARLY_TOLERANCE: Duration = Duration::from_millis(5);
 const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The longest wait. A later deadline is checked again then.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 #[cfg(test)]
 mod tests {

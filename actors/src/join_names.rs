@@ -234,7 +234,7 @@ impl LookupFailure {
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pauses between equal warnings about a name.
-const WARNING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
+const WARNING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
 
 #[cfg(test)]
 mod tests {

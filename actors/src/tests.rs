@@ -1,5 +1,6 @@
 //! Tests with whole nodes over in-memory links: creating a cluster, a task, a write, a killed master, supervision.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -133,7 +134,7 @@ async fn run_task(node: &NodeRuntime, payload: &str) -> TaskState {
 #[tokio::test]
 async fn one_node_alone_runs_a_task() {
     let (_hub, nodes) = cluster(1).await;
-    assert!(matches!(run_task(&nodes[0], "hello").await, TaskState::Done { output, .. } if output == "hello"));
+    assert_matches!(run_task(&nodes[0], "hello").await, TaskState::Done { output, .. } if output == "hello");
     for node in nodes {
         node.shutdown(TIMEOUT, std::future::pending(), async {}).await;
     }
@@ -182,7 +183,7 @@ async fn view(node: &NodeRuntime, task: TaskId) -> TaskView {
 async fn three_nodes_survive_the_death_of_their_master() {
     let (hub, mut nodes) = cluster(3).await;
     put(&nodes[0], "k", "before").await;
-    assert!(matches!(run_task(&nodes[1], "hello").await, TaskState::Done { .. }));
+    assert_matches!(run_task(&nodes[1], "hello").await, TaskState::Done { .. });
 
     let master = master(&nodes).await;
     let dead = nodes.remove(master);
@@ -191,7 +192,7 @@ async fn three_nodes_survive_the_death_of_their_master() {
     assert_eq!(get(&nodes[0], "k").await.as_deref(), Some("before"));
     put(&nodes[1], "k", "after").await;
     assert_eq!(get(&nodes[0], "k").await.as_deref(), Some("after"));
-    assert!(matches!(run_task(&nodes[0], "again").await, TaskState::Done { .. }));
+    assert_matches!(run_task(&nodes[0], "again").await, TaskState::Done { .. });
 }
 
 #[tokio::test]
@@ -322,8 +323,8 @@ const ACTORS: [&str; 5] = ["client", "connector", "election", "master", "worker"
 /// Timers that tolerate a machine that pauses for seconds: no master is replaced and no session ends. A killed node is
 /// noticed immediately all the same.
 const CALM: Profile =
-    Profile { election_timeout: Duration::from_secs(3), session: Duration::from_secs(120), ..Profile::DEV };
+    Profile { election_timeout: Duration::from_secs(3), session: Duration::from_mins(2), ..Profile::DEV };
 
 /// Far longer than any of these tests takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(5);

@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(errors.0.load(Ordering::Relaxed), 1);
         let begin = Instant::now();
         while fs::read_dir(data.path().join("violations")).map_or(0, Iterator::count) != 1 {
-            assert!(begin.elapsed() < Duration::from_secs(60), "no file was written");
+            assert!(begin.elapsed() < Duration::from_mins(1), "no file was written");
             thread::sleep(Duration::from_millis(5));
         }
     }

@@ -338,6 +338,8 @@ const MAX_BACKLOG: usize = 256;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn tags(version: u64, incarnation: u64, label: &str) -> Bytes {
@@ -379,7 +381,7 @@ mod tests {
     #[test]
     fn tags_that_are_too_long_are_refused() {
         let long = Tags::from([("label".into(), "x".repeat(MAX_TAGS))]);
-        assert!(matches!(encode_tags(&long), Err(WireError::TooLong { .. })));
+        assert_matches!(encode_tags(&long), Err(WireError::TooLong { .. }));
     }
 
     #[test]

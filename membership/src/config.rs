@@ -142,6 +142,8 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn config() -> Config {
@@ -152,7 +154,7 @@ mod tests {
     fn an_address_outside_loopback_needs_leave() {
         let outside = SocketAddr::from(([192, 0, 2, 1], 7400));
         let seeded = Config { seeds: vec![outside], ..config() };
-        assert!(matches!(seeded.validate(), Err(StartError::NotLoopback { what: "seed", .. })));
+        assert_matches!(seeded.validate(), Err(StartError::NotLoopback { what: "seed", .. }));
         assert!(Config { insecure: true, ..seeded }.validate().is_ok());
         let bound = Config { bind: outside, ..config() };
         assert!(bound.validate().unwrap_err().to_string().contains("bind address 192.0.2.1:7400"));
@@ -162,7 +164,7 @@ mod tests {
     fn an_address_that_stands_for_all_must_be_advertised_by_another() {
         let bind = SocketAddr::from(([0, 0, 0, 0], 7400));
         let open = Config { bind, insecure: true, ..config() };
-        assert!(matches!(open.validate(), Err(StartError::Unreachable(_))));
+        assert_matches!(open.validate(), Err(StartError::Unreachable(_)));
         let named = Config { advertise: Some(SocketAddr::from(([192, 0, 2, 1], 0))), ..open };
         assert!(named.validate().is_ok());
         assert_eq!(named.advertised(bind), SocketAddr::from(([192, 0, 2, 1], 7400)));

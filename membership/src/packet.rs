@@ -198,6 +198,8 @@ pub(crate) const MAX_BODY: usize = MAX_DATAGRAM - ENVELOPE - SEAL_ROOM;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rand::rngs::SmallRng;
     use rand::{RngExt, SeedableRng};
 
@@ -250,6 +252,6 @@ mod tests {
     #[test]
     fn what_does_not_fit_a_datagram_is_refused() {
         let items = vec![Bytes::from(vec![0; MAX_BODY])];
-        assert!(matches!(wrap_message(7, &Message::Items { items }), Err(WireError::TooLong { .. })));
+        assert_matches!(wrap_message(7, &Message::Items { items }), Err(WireError::TooLong { .. }));
     }
 }

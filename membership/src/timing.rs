@@ -65,9 +65,9 @@ impl GossipTiming {
         rejoin: Duration::from_millis(500),
         sync: Duration::from_secs(10),
         sync_down: Duration::from_secs(5),
-        forget: Duration::from_secs(24 * 3600),
-        forget_down: Duration::from_secs(3600),
-        forget_left: Duration::from_secs(300),
+        forget: Duration::from_hours(24),
+        forget_down: Duration::from_hours(1),
+        forget_left: Duration::from_mins(5),
     };
     /// For several data centres.
     pub const WAN: Self = Self {

@@ -1,5 +1,6 @@
 //! Tests of memberships with real UDP sockets on loopback.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -115,7 +116,7 @@ async fn a_dropped_node_has_failed_and_a_leaving_one_has_left() {
         _ => None,
     })
     .await;
-    assert!(matches!(first, ViewEvent::Left(_)), "{first:?}");
+    assert_matches!(first, ViewEvent::Left(_));
     while last_words.next().await.is_some() {}
 
     drop(b);
@@ -257,5 +258,5 @@ async fn wrong_settings_are_refused_in_words() {
     assert!(error.to_string().contains("192.0.2.1:7400 is not a loopback address"), "{error}");
     let (a, _) = Membership::start(config(1, 1, &[])).unwrap();
     let error = Membership::start(Config { bind: a.local_addr(), ..config(2, 1, &[]) }).unwrap_err();
-    assert!(matches!(error, StartError::Bind { .. }), "{error}");
+    assert_matches!(error, StartError::Bind { .. }, "{error}");
 }

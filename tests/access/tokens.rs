@@ -125,7 +125,7 @@ async fn mock_node(refusal: Option<Code>) -> String {
 #[ignore = "slow"]
 async fn a_refusal_of_the_token_ends_no_request_that_another_node_accepts() {
     let (stray, well) = (mock_node(Some(Code::Unauthorized)).await, mock_node(None).await);
-    let cluster = || Cluster::new([stray.clone(), well.clone()]).timeout(Duration::from_secs(60));
+    let cluster = || Cluster::new([stray.clone(), well.clone()]).timeout(Duration::from_mins(1));
     for request in [Request::get("/v1/status"), Request::post("/v1/tasks"), Request::post("/v1/txn").with_random_key()]
     {
         let reply: Reply = cluster().send(request).await.expect("the second node accepts it");
@@ -140,7 +140,7 @@ async fn a_refusal_of_the_token_ends_no_request_that_another_node_accepts() {
 async fn a_token_that_no_node_accepts_is_refused_before_the_timeout() {
     let (one, two) = (mock_node(Some(Code::Unauthorized)).await, mock_node(Some(Code::Unauthorized)).await);
     let cut_off = mock_node(Some(Code::NoQuorum)).await;
-    let cluster = |nodes: Vec<String>| Cluster::new(nodes).timeout(Duration::from_secs(3_600)).patient();
+    let cluster = |nodes: Vec<String>| Cluster::new(nodes).timeout(Duration::from_hours(1)).patient();
     let (majority, minority) = (cluster(vec![one.clone(), cut_off.clone(), two]), cluster(vec![one, cut_off]));
     let requests = async {
         [
@@ -149,7 +149,7 @@ async fn a_token_that_no_node_accepts_is_refused_before_the_timeout() {
             minority.send(Request::get("/v1/status")).await,
         ]
     };
-    for outcome in tokio::time::timeout(Duration::from_secs(60), requests).await.expect("no request waits") {
+    for outcome in tokio::time::timeout(Duration::from_mins(1), requests).await.expect("no request waits") {
         assert_eq!(outcome.expect_err("no node accepts it").code, Code::Unauthorized);
     }
 }

@@ -223,9 +223,9 @@ const PAYLOAD: &[u8] = &[b'p'; 100];
 const TASKS_PER_SUBMISSION: u32 = 500;
 
 /// Long enough for reading the result, and short enough not to fill the cluster.
-const RETENTION: Duration = Duration::from_secs(120);
+const RETENTION: Duration = Duration::from_mins(2);
 
 /// Longer than in other benchmarks, because a node that starts reads all waiting tasks from its disk.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

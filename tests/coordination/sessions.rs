@@ -64,7 +64,7 @@ pub fn witnessed(cluster: &TestCluster) -> u64 {
 #[test]
 fn a_killed_process_loses_its_session_at_once_and_not_when_its_time_is_over() {
     let cluster = TestCluster::start();
-    let mut holder = Holder::start(&cluster, "killed", Duration::from_secs(3600));
+    let mut holder = Holder::start(&cluster, "killed", Duration::from_hours(1));
     // Each node also watches the sessions under which the other two run attempts.
     cluster.until("all nodes watch it", || witnessed(&cluster) == 3 * 3);
     assert_eq!(cluster.sessions("killed").len(), 1);
@@ -163,7 +163,7 @@ fn the_library_and_the_command_line_name_their_processes() {
 fn a_session_that_nobody_holds_any_more_is_ended_in_the_background() {
     let cluster = TestCluster::start();
     let client = cluster.library();
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     let session = cluster.wait(async { client.session(hour).label("dropped").await }).expect("opened");
     let clone = session.clone();
     drop(session);
@@ -181,7 +181,7 @@ fn survivors_of_a_rebuilt_cluster_leave_the_sessions_of_others_alone() {
     let number = |session: &str| session.trim().trim_start_matches('s').parse::<u64>().expect("it is a session id");
     // The new cluster needs some revisions for itself, which must not be the ids of the survivors.
     while number(&cluster.open_session("filler")) < 30 {}
-    let mut library = Holder::start(&cluster, "library", Duration::from_secs(3600));
+    let mut library = Holder::start(&cluster, "library", Duration::from_hours(1));
     let (node, context) = (cluster.processes.https()[0].clone(), cluster.processes.folder().join("context"));
     let args = ["--node", &node, "session", "open", "--ttl=1h", "--", "sh", "-c", "echo $TENURE_SESSION; cat"];
     let child = command(&args, &context).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();

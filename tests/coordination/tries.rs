@@ -30,7 +30,7 @@ fn writes_wait_for_a_commit_that_takes_longer_than_the_usual_try() {
 fn a_write_leaves_a_node_that_has_just_frozen() {
     let mut cluster = TestCluster::start();
     let follower = (cluster.master_after(0).0 + 1) % 3;
-    let client = Cluster::new(cluster.processes.https()).beginning_at(follower).timeout(Duration::from_secs(60));
+    let client = Cluster::new(cluster.processes.https()).beginning_at(follower).timeout(Duration::from_mins(1));
     let first = cluster.wait(client.send(put("k", "1").with_random_key())).expect("the cluster is ready");
     let frozen = client.nodes().iter().position(|node| *node == first.node).expect("it is one of them");
     cluster.processes.pause(frozen);

@@ -47,7 +47,7 @@ fn a_node_that_dies_causes_a_warning() {
 /// Lets clients leave without a word: over a link, within a request, and while they hold a lock.
 fn let_clients_leave(cluster: &TestCluster) {
     let library = cluster.library();
-    drop(cluster.wait(async { library.session(Duration::from_secs(60)).await }).unwrap());
+    drop(cluster.wait(async { library.session(Duration::from_mins(1)).await }).unwrap());
     drop(library);
 
     let http = cluster.processes.http(0);

@@ -1,6 +1,7 @@
 //! Tests of the port for ZooKeeper's clients that need no such client: its settings, and a node without a quorum.
 //! `tests/zookeeper` has those with real clients.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;
@@ -20,7 +21,7 @@ fn a_node_without_a_quorum_serves_only_clients_that_accept_old_data() {
     cluster.until("it serves", || word(address, "isro") == "rw");
     let read = Request::GetData { path: "/app/colour".into(), watch: false };
     let (mut strict, _) = connect(address, false).expect("it serves");
-    assert!(matches!(call(&mut strict, &read), Ok(Reply::Data(Some(data), _)) if data == "blue"));
+    assert_matches!(call(&mut strict, &read), Ok(Reply::Data(Some(data), _)) if data == "blue");
 
     cluster.processes.kill(1);
     cluster.processes.kill(2);
@@ -30,7 +31,7 @@ fn a_node_without_a_quorum_serves_only_clients_that_accept_old_data() {
     assert!(connect(address, false).is_none());
     let (mut reader, welcome) = connect(address, true).expect("it serves old data");
     assert_eq!(welcome.read_only, Some(true));
-    assert!(matches!(call(&mut reader, &read), Ok(Reply::Data(Some(data), _)) if data == "blue"));
+    assert_matches!(call(&mut reader, &read), Ok(Reply::Data(Some(data), _)) if data == "blue");
     let create = Create { op: op::CREATE, path: "/new".into(), data: None, acl: Acl::open(), flags: 0, ttl_ms: None };
     assert_eq!(call(&mut reader, &Request::Create(create)), Err(Code::NOT_READ_ONLY));
 

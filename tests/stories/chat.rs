@@ -174,4 +174,4 @@ fn check(transcript: &str, rooms: u64, undisturbed_rounds: u64) {
     println!("{rooms} rooms, {said} messages in order, {} lines refused by their token", refused.len());
 }
 
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_mins(5);

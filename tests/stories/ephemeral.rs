@@ -244,4 +244,4 @@ const OWN: &str = "TENURE_TEST_OWN";
 
 const LABEL: &str = "owner";
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);

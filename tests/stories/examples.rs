@@ -98,4 +98,4 @@ pub fn example(name: &str) -> PathBuf {
 const POLL: Duration = Duration::from_millis(10);
 
 /// Far longer than any of them takes.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);

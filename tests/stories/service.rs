@@ -94,4 +94,4 @@ async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool, Error>) {
 const JOBS: u32 = 200;
 
 /// Far shorter than the sessions of the copies, and far longer than anything here takes.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);

@@ -500,4 +500,4 @@ pub fn command_of(program: &Path, args: &[&str], context: &Path) -> Command {
 pub const BINARY: &str = env!("CARGO_BIN_EXE_tenure");
 
 /// The limit for all waits. A busy machine may need this long for a step that takes a second on an idle one.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_mins(1);

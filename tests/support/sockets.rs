@@ -42,6 +42,6 @@ fn established() -> BTreeMap<u64, Ends> {
 /// Returns the inodes of the sockets that a process has open.
 fn sockets(pid: u32) -> Vec<u64> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it is our own child");
-    let parse = |name: std::path::PathBuf| name.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok();
+    let parse = |name: std::path::PathBuf| name.to_str()?.strip_circumfix("socket:[", ']')?.parse().ok();
     files.filter_map(|file| parse(std::fs::read_link(file.ok()?.path()).ok()?)).collect()
 }

@@ -1,5 +1,6 @@
 //! Tests of imported crontabs, with real processes.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -97,7 +98,7 @@ fn a_job_runs_only_as_the_user_that_its_line_names() {
     user.import(&["a", "--system"]);
     let run = |name: &String| user.cluster.ended(&out(&ask(&user.cluster, &["schedule", "run", name]))).message;
     let failures: Vec<_> = user.names().iter().filter_map(run).collect();
-    assert!(matches!(&failures[..], [why] if why.contains(&format!("the user `{other}`"))), "{failures:?}");
+    assert_matches!(&failures[..], [why] if why.contains(&format!("the user `{other}`")));
     assert_eq!(["own", "other"].map(|file| user.home.join(file).exists()), [true, false]);
 }
 
@@ -124,7 +125,7 @@ fn a_folder_of_the_system_is_read_with_its_users() {
     {
         assert!(notes.contains(words), "{notes}");
     }
-    assert!(matches!(&user.names()[..], [name] if name.starts_with("clean-")));
+    assert_matches!(&user.names()[..], [name] if name.starts_with("clean-"));
     fs::remove_file(user.home.join("cron.d/clean")).expect("it is there");
     user.import(&["cron.d/"]);
     assert_eq!(user.names(), [""; 0]);
@@ -139,7 +140,7 @@ fn the_schedule_that_an_earlier_release_made_of_a_line_is_replaced() {
     ask(&user.cluster, &["schedule", "pause", "backup-115583"]);
     user.write("crontab", "@daily ./backup%all\n");
     let imported = out(&user.import(&["crontab"]));
-    assert!(matches!(&user.names()[..], [name] if imported == format!("{name}  paused")), "{imported}");
+    assert_matches!(&user.names()[..], [name] if imported == format!("{name}  paused"), "{imported}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of outputs that are stored in files, with real processes.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Read as _;
 use std::process::Stdio;
@@ -56,7 +57,7 @@ fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_re
     pipe.read_exact(&mut printed).unwrap();
     cluster.processes.kill(holder);
     let absent = cluster.wait(read(&library, &task)).map(drop);
-    assert!(matches!(absent, Err(Error::OutputUnavailable(_))), "{absent:?}");
+    assert_matches!(absent, Err(Error::OutputUnavailable(_)));
     let reader = std::thread::spawn(move || pipe.read_to_end(&mut printed).map(|_| printed));
     cluster.until("the client waits for the node", || said.lines().concat().contains("trying again"));
     cluster.processes.restart(holder).expect("it starts again");
@@ -68,7 +69,7 @@ fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_re
         fs::write(&file, vec![0_u8; len]).unwrap();
         let told = ask(&cluster, &["task", "wait", &task]);
         assert!(told.status.code() == Some(1) && err(&told).contains(why), "{}", err(&told));
-        assert!(matches!(cluster.wait(read(&library, &task)), Err(Error::OutputLost(_))));
+        assert_matches!(cluster.wait(read(&library, &task)), Err(Error::OutputLost(_)));
     }
     assert!(ask(&cluster, &["task", "purge", "--ended", "--all"]).status.success());
     cluster.until("the file has gone with its record", || !file.exists());

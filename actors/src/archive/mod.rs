@@ -223,4 +223,4 @@ fn publish_health(before: &ArchiveHealth, health: &ArchiveHealth) {
 const WAITING_MAX: usize = 1_024;
 
 /// The longest sleep. Its only purpose is to keep the wake-up time from overflowing.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_hours(1);

@@ -309,6 +309,8 @@ static GENERATIONS: AtomicU64 = AtomicU64::new(1);
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rand::{RngExt, SeedableRng, rngs::SmallRng};
     use tenure_protocol::version::Version;
 
@@ -359,9 +361,9 @@ mod tests {
             table.admit(newcomer, next_generation(), Box::new(tape.clone()), NodeId(2)).expect("the first of its node");
         link.raise();
         if tape.is_old_peer {
-            assert!(matches!(inbox.try_recv(), Some(LinkEvent::Older { .. })));
+            assert_matches!(inbox.try_recv(), Some(LinkEvent::Older { .. }));
         }
-        assert!(matches!(inbox.try_recv(), Some(LinkEvent::Up(_))));
+        assert_matches!(inbox.try_recv(), Some(LinkEvent::Up(_)));
         let envelope = Envelope {
             version: VERSION,
             cluster: ClusterId(5),
@@ -399,14 +401,14 @@ mod tests {
         assert_eq!(table.common.counters.read().foreign, wrong.len() as u64);
         assert_eq!(inbox.try_recv(), None);
         table.receive(&good.encode());
-        assert!(matches!(inbox.try_recv(), Some(LinkEvent::Message { body, .. }) if body == "hi"));
+        assert_matches!(inbox.try_recv(), Some(LinkEvent::Message { body, .. }) if body == "hi");
     }
 
     #[test]
     fn a_node_of_no_cluster_may_talk_and_one_of_another_is_cut() {
         let (table, mut inbox, good) = linked();
         table.receive(&Envelope { cluster: ClusterId::NONE, ..good.clone() }.encode());
-        assert!(matches!(inbox.try_recv(), Some(LinkEvent::Message { .. })));
+        assert_matches!(inbox.try_recv(), Some(LinkEvent::Message { .. }));
         table.receive(&Envelope { cluster: ClusterId(6), ..good }.encode());
         assert_eq!(down(&mut inbox), Some(Closed::OtherCluster));
     }

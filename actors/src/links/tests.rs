@@ -1,5 +1,6 @@
 //! Tests of the guarantees that all implementations of the links give, with the links in memory.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,7 +80,7 @@ async fn the_longest_message_arrives_through_a_smaller_window() {
         assert!(message(&mut inbox_b).await == long);
     }
     let longer = Bytes::from(vec![0; wire::MAX_ENCODED + 1]);
-    assert!(matches!(a.send(NodeId(2), MessageClass::Bulk, longer), Err(SendError::TooLong { .. })));
+    assert_matches!(a.send(NodeId(2), MessageClass::Bulk, longer), Err(SendError::TooLong { .. }));
 }
 
 #[tokio::test]
@@ -167,7 +168,7 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
 async fn a_suspicion_closes_only_a_link_that_has_been_silent_for_long_enough() {
     let [(a, mut inbox_a), _b] = two(&Hub::new()).await;
     let before = a.peers();
-    a.close_if_silent(NodeId(2), Duration::from_secs(3600));
+    a.close_if_silent(NodeId(2), Duration::from_hours(1));
     assert_eq!(a.peers(), before);
     a.close_if_silent(NodeId(2), Duration::ZERO);
     assert_eq!(down(&mut inbox_a).await.1, Closed::Idle);

@@ -1,5 +1,6 @@
 //! Routers over links in memory.
 
+use std::assert_matches;
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
@@ -90,7 +91,7 @@ async fn a_relay_bounces_what_a_host_that_reads_nothing_leaves_in_its_queue() {
     (1..=20).for_each(|id| sender.send(host.address, request(id, 1 << 20)));
     // The host's window and the relay's queue take about ten. The exact number depends on when the first frames leave.
     let (_, first) = next(&mut responses).await;
-    assert!(matches!(&first, ShardFrame::Responses(all) if matches!(all[..], [Response::Retry(9..=12)])), "{first:?}");
+    assert_matches!(&first, ShardFrame::Responses(all) if matches!(all[..], [Response::Retry(9..=12)]));
 }
 
 #[tokio::test]

@@ -39,6 +39,8 @@ pub fn inspect(path: &Path) -> Result<StoredLog, StoreError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tenure_protocol::NodeId;
     use tenure_protocol::version::Version;
 
@@ -54,7 +56,7 @@ mod tests {
 
         let mut store = DiskStore::open(directory.path(), 1, NodeId(7)).unwrap();
         let own = std::process::id();
-        assert!(matches!(inspect(directory.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own));
+        assert_matches!(inspect(directory.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own);
         store.load().unwrap();
         drop(store);
         assert_eq!(inspect(directory.path()).unwrap(), StoredLog::Format(tables::FORMAT));
@@ -63,6 +65,6 @@ mod tests {
         store.commit(&[StoreChange::Version(Version::NEWEST.next())]).unwrap();
         drop(store);
         let newer = tables::NEWEST_FORMAT + 1;
-        assert!(matches!(inspect(directory.path()), Err(StoreError::Format { found, .. }) if found == newer));
+        assert_matches!(inspect(directory.path()), Err(StoreError::Format { found, .. }) if found == newer);
     }
 }

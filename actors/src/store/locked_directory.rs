@@ -176,7 +176,7 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
 /// Creates `path` and its missing parents. Each is durable before the next one is created in it.
 fn create(path: &Path) -> Result<(), StoreError> {
     let parent = match path.parent() {
-        Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
+        Some(parent) if parent.is_empty() => Path::new("."),
         Some(parent) => parent,
         None => return Ok(()),
     };

@@ -63,7 +63,7 @@ pub struct HistorySettings {
 
 impl Default for HistorySettings {
     fn default() -> Self {
-        Self { keep: Duration::from_secs(30 * 24 * 3600), bytes: 1 << 30, interpret: |_| {} }
+        Self { keep: Duration::from_hours(30 * 24), bytes: 1 << 30, interpret: |_| {} }
     }
 }
 

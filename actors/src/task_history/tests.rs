@@ -1,5 +1,6 @@
 //! Tests of the files of the history, and of its queue.
 
+use std::assert_matches;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -208,7 +209,7 @@ fn a_flood_stays_within_the_size_and_evicts_only_its_own_class() {
     assert!((BYTES / 2..=BYTES).contains(&size()), "{}", size());
     let (failed, gaps) = find(&mut store, |it| it.stages = vec![TaskStage::Failed]);
     assert_eq!((failed.len(), gaps), (300, vec![]));
-    assert!(matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
+    assert_matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]);
 }
 
 #[test]
@@ -364,7 +365,7 @@ fn filling_ends_at_the_size() {
     fill(&mut store, &mut source);
     assert!(store.wanted().is_empty());
     assert_eq!(find(&mut store, |it| it.schedule = Some("nightly".into())).0.len(), 56);
-    assert!(matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
+    assert_matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]);
 }
 
 #[test]

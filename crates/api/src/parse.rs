@@ -472,7 +472,7 @@ mod tests {
         for wrong in ["", "soon", "25:00", "2026-13-01", "1969-12-31T00:00Z"] {
             assert!(date(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(when("10m"), Ok(When::In(Duration::from_secs(600))));
+        assert_eq!(when("10m"), Ok(When::In(Duration::from_mins(10))));
         assert_eq!(when("2026-12-24T01:00Z"), Ok(When::At(christmas)));
         assert!(matches!(when("02:00:00"), Ok(When::At(_))) && when("soon").is_err());
     }

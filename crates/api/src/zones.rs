@@ -64,7 +64,7 @@ fn has_newer_release(directory: &Path) -> bool {
 }
 
 /// The time after which the machine's release is read again, because its files may be updated while a node runs.
-const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 
 #[cfg(test)]
 mod tests {

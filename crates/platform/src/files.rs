@@ -118,7 +118,7 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 /// Returns the directory that contains a file. For a bare file name, that is `.`.
 #[must_use]
 pub fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|directory| !directory.is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The mode of a file that only its owner can read and write.

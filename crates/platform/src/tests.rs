@@ -20,7 +20,7 @@ async fn a_timer_rings_once_for_its_last_setting_and_ends_when_it_is_dropped() {
         let timer = system.timer(Box::new(move || rung.send(uptime()).unwrap())).unwrap();
         // The second wait is longer than one sleep of the fallback.
         for wait in [3, 150].map(Duration::from_millis) {
-            timer.set(Duration::from_secs(3600));
+            timer.set(Duration::from_hours(1));
             let deadline = uptime() + wait;
             timer.set(wait);
             assert!(heard.recv().await.unwrap() >= deadline);

@@ -16,7 +16,7 @@ const COUNT: u64 = 200_000;
 
 fn main() {
     let mut run = Run { state: State::default(), changes: Vec::new(), seq: 0 };
-    let ttl = Duration::from_secs(3600);
+    let ttl = Duration::from_hours(1);
     run.apply(&Command::Register { ttl });
     let node = MasterCommand::OpenNode { node: NodeId(1), incarnation: Incarnation(1), offer: Box::default(), ttl };
     run.apply(&Command::Master(node));

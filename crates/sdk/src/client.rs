@@ -523,7 +523,7 @@ const CLAIMS_IN_FLIGHT_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit of one query that waits for a change.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(3600);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Pause before an unanswered query is repeated.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);

@@ -547,6 +547,8 @@ const METHODS: [(&str, &str); 10] = [
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tenure_state::bounds::{MAX_FORGOTTEN, MAX_KEY, MAX_LABELS, MAX_TASK_LIMITS};
 
     use super::*;
@@ -651,10 +653,11 @@ mod tests {
             Error::from(CallError::Deadline { maybe_applied, waited, leader, last: Some(last) })
         };
         assert_eq!(call(false, Denied::Busy), Error::Busy);
-        assert!(
-            matches!(call(true, Denied::Busy), Error::NoQuorum { maybe_applied: true, .. }),
+        assert_matches!(
+            call(true, Denied::Busy),
+            Error::NoQuorum { maybe_applied: true, .. },
             "an earlier try may be done"
         );
-        assert!(matches!(call(false, Denied::NotMaster), Error::NoQuorum { maybe_applied: false, .. }));
+        assert_matches!(call(false, Denied::NotMaster), Error::NoQuorum { maybe_applied: false, .. });
     }
 }

@@ -404,7 +404,7 @@ impl RefusalLimits {
 
 impl RefusalLimit {
     fn has_expired(&self, now: Instant) -> bool {
-        self.since.is_none_or(|since| now >= since + Duration::from_secs(60))
+        self.since.is_none_or(|since| now >= since + Duration::from_mins(1))
     }
 
     /// Returns the number of events that were left out before this one, or `None` if this one must be left out, too.
@@ -476,7 +476,7 @@ mod tests {
         let now = Instant::now();
         let recorded = (0..100).filter(|_| limit.admit(now).is_some()).count();
         assert_eq!(recorded, REFUSALS_MAX as usize);
-        let later = now + Duration::from_secs(60);
+        let later = now + Duration::from_mins(1);
         assert_eq!(limit.admit(later), Some(100 - u64::from(REFUSALS_MAX)));
         assert_eq!(limit.admit(later), Some(0));
     }
@@ -490,7 +490,7 @@ mod tests {
         let recorded = (2..1_000).filter_map(|number| limits.admit(token(number), now)).count();
         assert_eq!(recorded, SOURCES_MAX - 2 + REFUSALS_MAX as usize);
         assert_eq!(limits.admit(RefusalSource::Clients, now), Some(0));
-        assert_eq!(limits.admit(token(1_000), now + Duration::from_secs(60)), Some(0));
+        assert_eq!(limits.admit(token(1_000), now + Duration::from_mins(1)), Some(0));
         assert_eq!(limits.0.len(), 1);
     }
 }

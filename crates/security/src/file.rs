@@ -183,6 +183,7 @@ const SECRETS_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs::{Permissions, set_permissions, write};
     use std::os::unix::fs::PermissionsExt as _;
 
@@ -248,7 +249,7 @@ mod tests {
         for mode in [0o644, 0o604, 0o660, 0o666] {
             let (_folder, path) = file(text.as_bytes(), mode);
             let error = read(&path).unwrap_err();
-            assert!(matches!(error, FileError::Open { .. }), "{error}");
+            assert_matches!(error, FileError::Open { .. }, "{error}");
             assert!(error.remedy().unwrap().contains(&format!("chmod 600 {}", path.display())));
         }
     }
@@ -258,11 +259,11 @@ mod tests {
         let many: String = (0..=SECRETS_MAX).map(|_| format!("{}\n", *Secret::generate().to_text())).collect();
         for (content, found) in [("", 0), ("# nothing\n", 0), (many.as_str(), SECRETS_MAX + 1)] {
             let (_folder, path) = file(content.as_bytes(), 0o600);
-            assert!(matches!(read(&path), Err(FileError::Count { found: count, .. }) if count == found));
+            assert_matches!(read(&path), Err(FileError::Count { found: count, .. }) if count == found);
         }
         for content in [&[0xff, 0xfe, 0][..], &[b'#'; FILE_MAX + 1]] {
             let (_folder, path) = file(content, 0o600);
-            assert!(matches!(read(&path), Err(FileError::NoText { .. })));
+            assert_matches!(read(&path), Err(FileError::NoText { .. }));
         }
         let (directory, _) = file(b"", 0o600);
         let missing = read(&directory.path().join("missing")).unwrap_err();
@@ -273,7 +274,7 @@ mod tests {
     fn a_comment_ends_with_any_line_end() {
         for end in ["\n", "\r\n", "\r"] {
             let found = parse(Path::new("secret"), &["# old", "", "damaged"].join(end));
-            assert!(matches!(found, Err(FileError::Line { line: 3, .. })), "{end:?}");
+            assert_matches!(found, Err(FileError::Line { line: 3, .. }), "{end:?}");
         }
     }
 }

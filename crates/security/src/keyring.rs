@@ -360,6 +360,7 @@ const SALT: &[u8] = b"tenure secret 1";
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::assert_matches;
     use std::fs::{Permissions, set_permissions, write};
     use std::os::unix::fs::PermissionsExt as _;
 
@@ -452,6 +453,6 @@ pub(crate) mod tests {
             assert!(error.contains(named) && !error.contains(&FIXED[20..40]), "{error}");
         }
         set_permissions(&tls.key, Permissions::from_mode(0o644)).unwrap();
-        assert!(matches!(open(tls.clone()), Err(FileError::Open { path, .. }) if path == tls.key));
+        assert_matches!(open(tls.clone()), Err(FileError::Open { path, .. }) if path == tls.key);
     }
 }

@@ -265,7 +265,7 @@ mod tests {
         ] {
             issue("ada", &format!("{flawed} -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE"));
             let mut client = openssl(format!("s_client -cipher ALL@SECLEVEL=0 -cert ada.pem -key ada.key {address}"));
-            let connected = tokio::time::timeout(std::time::Duration::from_secs(60), listener.accept()).await;
+            let connected = tokio::time::timeout(std::time::Duration::from_mins(1), listener.accept()).await;
             let refusal = server.accept(None, connected.unwrap().unwrap().0).await.unwrap_err().to_string();
             client.wait().unwrap();
             assert!(refusal.contains(words), "{flawed}: {refusal}");

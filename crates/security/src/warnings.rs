@@ -40,7 +40,7 @@ impl Warnings {
 const WARNINGS_MAX: usize = 256;
 
 /// The time after its first warning at which a full list is cleared.
-const SILENCE: Duration = Duration::from_secs(600);
+const SILENCE: Duration = Duration::from_mins(10);
 
 #[cfg(test)]
 mod tests {

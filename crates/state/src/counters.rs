@@ -30,7 +30,7 @@ use crate::types::{ClusterTime, Revision};
 use crate::{Answer, Refused};
 
 /// Time for which a mark is stored.
-pub const MARK_KEEP: Duration = Duration::from_secs(3600);
+pub const MARK_KEEP: Duration = Duration::from_hours(1);
 
 /// An addition to a counter. A counter that does not exist has the value zero.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -125,4 +125,4 @@ const MAX_ABSENT: usize = 4096;
 
 /// The time for which the tags of an unlisted member are kept. Other nodes stop gossiping these tags sooner than that,
 /// so dropped tags do not arrive again and count as new.
-const UNLISTED_TAGS: Duration = Duration::from_secs(120);
+const UNLISTED_TAGS: Duration = Duration::from_mins(2);

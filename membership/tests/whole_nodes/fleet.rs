@@ -185,7 +185,7 @@ const START: Nanos = Nanos(1_000_000_000);
 
 const ROUND: Duration = Duration::from_millis(10);
 
-const WAIT_MAX: Duration = Duration::from_secs(180);
+const WAIT_MAX: Duration = Duration::from_mins(3);
 
 /// The most bytes of gossip that a node at rest sends per second: five probes and five answers. Large clusters probe
 /// less often, so their last news counts against the next phase.

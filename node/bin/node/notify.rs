@@ -121,7 +121,7 @@ fn extension(time: Duration) -> String {
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Additional time that each report during the start asks for. It covers some reports that come late.
-const EXTENSION: Duration = Duration::from_secs(60);
+const EXTENSION: Duration = Duration::from_mins(1);
 
 /// Interval between two queries to actors that do not respond.
 const RETRY: Duration = Duration::from_millis(10);

@@ -463,7 +463,7 @@ const SILENT_CHECKS: u32 = 3;
 const KNOWN_MAX: usize = 16;
 
 /// Time in which a member must admit a new worker. After a power cut, the voters may boot minutes later than it.
-const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The time limit for a worker that has a wrong clock, or an earlier certificate to fall back on. Other workers log a
 /// warning at this interval.

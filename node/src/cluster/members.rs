@@ -227,6 +227,7 @@ const EVENT_BACKLOG_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::SocketAddr;
 
     use tenure_membership::Config;
@@ -256,10 +257,10 @@ mod tests {
         sightings.note(&ViewEvent::Refuted(NodeId(2)));
         sightings.note(&ViewEvent::Failed(other(&membership, MemberState::Unreachable)));
         sightings.note(&ViewEvent::Forgotten(NodeId(2)));
-        assert!(matches!(members.next().await, Some(MemberEvent::Up(member)) if member.node == NodeId(2)));
-        assert!(matches!(members.next().await, Some(MemberEvent::Suspect(_))));
-        assert!(matches!(members.next().await, Some(MemberEvent::Up(_))));
-        assert!(matches!(members.next().await, Some(MemberEvent::Down(_))));
+        assert_matches!(members.next().await, Some(MemberEvent::Up(member)) if member.node == NodeId(2));
+        assert_matches!(members.next().await, Some(MemberEvent::Suspect(_)));
+        assert_matches!(members.next().await, Some(MemberEvent::Up(_)));
+        assert_matches!(members.next().await, Some(MemberEvent::Down(_)));
         assert_eq!(members.next().await, Some(MemberEvent::Forgotten(NodeId(2))));
         drop(sightings);
         assert_eq!(members.next().await, None);
@@ -270,7 +271,7 @@ mod tests {
         let membership = membership();
         let sightings = Arc::new(Sightings::new(&membership));
         let mut members = sightings.members(&membership);
-        assert!(matches!(members.next().await, Some(MemberEvent::Snapshot(_))));
+        assert_matches!(members.next().await, Some(MemberEvent::Snapshot(_)));
         sightings.note(&ViewEvent::Joined(other(&membership, MemberState::Alive)));
         for _ in 0..EVENT_BACKLOG_MAX {
             sightings.note(&ViewEvent::Suspected(NodeId(2)));
@@ -279,6 +280,6 @@ mod tests {
         let Some(MemberEvent::Snapshot(all)) = members.next().await else { panic!("no snapshot") };
         assert_eq!(all.len(), 2);
         sightings.note(&ViewEvent::Left(other(&membership, MemberState::Left)));
-        assert!(matches!(members.next().await, Some(MemberEvent::Left(_))));
+        assert_matches!(members.next().await, Some(MemberEvent::Left(_)));
     }
 }

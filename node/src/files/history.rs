@@ -281,7 +281,7 @@ fn is_complete(page: &HistoryPage) -> bool {
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time after which the voters are asked again for a gap that they could not fill.
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_mins(1);
 
 /// The delay between two tries while the node is starting.
 const START_PAUSE: Duration = Duration::from_millis(100);

@@ -57,7 +57,7 @@ async fn poll_until(condition: impl Fn() -> bool) {
 }
 
 /// Time after which a new voter is ready without all of its files.
-const FIRST_FILES_TIMEOUT: Duration = Duration::from_secs(60);
+const FIRST_FILES_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Shortest interval between two checks of the history or the archive.
 const POLL_MIN: Duration = Duration::from_millis(10);

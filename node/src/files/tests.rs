@@ -1,5 +1,6 @@
 //! Tests of the driver on a voter whose cluster does not respond. The simulator tests the decisions.
 
+use std::assert_matches;
 use std::fs;
 
 use bytes::Bytes;
@@ -58,7 +59,7 @@ fn voter_with_store(data: &TempDir, store: Option<Store>) -> Arc<Files> {
     let history = ClusterHistory::new(None, peers.clone(), mastership.clone());
     let archive = Default::default();
     let parts = Parts { outputs, logs, store, history, archive, peers, mastership, zone: None };
-    let (files, effects) = Files::new(parts, Duration::from_secs(3600), Handle::current());
+    let (files, effects) = Files::new(parts, Duration::from_hours(1), Handle::current());
     tokio::spawn(files.clone().drive(effects));
     files
 }
@@ -102,7 +103,7 @@ async fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
     let files = voter(&data);
     assert_ne!(hand_over(&files).await, 0);
     let listed = files.perform(Request::List { must_be_complete: false }).await;
-    assert!(matches!(listed, Ok(Response::Files(_))), "the sweeps continue with the other directories");
+    assert_matches!(listed, Ok(Response::Files(_)), "the sweeps continue with the other directories");
 }
 
 #[tokio::test]
@@ -130,7 +131,7 @@ async fn a_leaving_node_is_no_partner_but_serves_readers() {
     let (files, file, _data) = voter_with_copy().await;
     files.begin_shutdown();
     for question in [put(file, Intent::Leave), FileQuestion::Have { files: vec![file], intent: Intent::Leave }] {
-        assert!(matches!(files.answer(MEMBER, question).await, FileAnswer::Refused(_)));
+        assert_matches!(files.answer(MEMBER, question).await, FileAnswer::Refused(_));
     }
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
 }
@@ -140,13 +141,13 @@ async fn an_output_of_any_size_is_taken_but_no_overlong_log() {
     let (files, _, _data) = voter_with_copy().await;
     let [output, log] = ["t8-1.stdout", "t8-1.log"].map(|name| FileRef { bytes: LARGE_FILE + 1, ..file(name) });
     assert_eq!(files.answer(MEMBER, put(output, Intent::Pair)).await, FileAnswer::Taken);
-    assert!(matches!(files.answer(MEMBER, put(log, Intent::Leave)).await, FileAnswer::Refused(_)));
+    assert_matches!(files.answer(MEMBER, put(log, Intent::Leave)).await, FileAnswer::Refused(_));
 }
 
 #[tokio::test]
 async fn a_token_worker_needs_a_record_of_its_attempt() {
     let ((files, _, _data), worker) = (voter_with_copy().await, FileCaller { is_member: false, ..MEMBER });
-    assert!(matches!(files.answer(worker, put(file("t8-1.stdout"), Intent::Pair)).await, FileAnswer::Refused(_)));
+    assert_matches!(files.answer(worker, put(file("t8-1.stdout"), Intent::Pair)).await, FileAnswer::Refused(_));
 }
 
 #[tokio::test]

@@ -501,6 +501,7 @@ const MESSAGE_MAX: usize = 8 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use futures_util::FutureExt as _;
@@ -640,7 +641,7 @@ mod tests {
     #[tokio::test]
     async fn an_unknown_kind_is_a_final_failure() {
         let handlers = handlers(|_, payload| async { Ok(payload) }.boxed());
-        assert!(matches!(start(&handlers, "else").await, Ok(Outcome::Failed { retry: false, .. })));
+        assert_matches!(start(&handlers, "else").await, Ok(Outcome::Failed { retry: false, .. }));
     }
 
     #[tokio::test]
@@ -749,6 +750,6 @@ mod tests {
     #[tokio::test]
     async fn an_output_larger_than_allowed_is_a_final_failure() {
         let handlers = handlers(|_, _| async { Ok(Bytes::from(vec![0; MAX_VALUE + 1])) }.boxed());
-        assert!(matches!(start(&handlers, "job").await, Ok(Outcome::Failed { retry: false, .. })));
+        assert_matches!(start(&handlers, "job").await, Ok(Outcome::Failed { retry: false, .. }));
     }
 }

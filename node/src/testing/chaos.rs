@@ -143,4 +143,4 @@ impl<T, F: FnOnce(T)> Drop for ScheduleThread<T, F> {
 }
 
 /// Time limit for the workload's last call, after the last fault has healed.
-const LAST_CALL_TIMEOUT: Duration = Duration::from_secs(120);
+const LAST_CALL_TIMEOUT: Duration = Duration::from_mins(2);

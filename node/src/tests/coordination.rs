@@ -1,5 +1,6 @@
 //! Tests of every recipe on one real node, through the public interface.
 
+use std::assert_matches;
 use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ const SHORT: Duration = Duration::from_millis(50);
 const SPAN: Duration = Duration::from_secs(5);
 
 /// Longer than any test waits.
-const LONG: Duration = Duration::from_secs(3600);
+const LONG: Duration = Duration::from_hours(1);
 
 async fn node() -> Node {
     // With this profile, a pause of several seconds ends no session.
@@ -43,9 +44,9 @@ async fn a_lock_has_one_holder_and_its_next_one_a_greater_fence() {
     let guard = one.lock("a").await.unwrap();
     let fence = guard.fence();
     assert!(guard.valid_for().is_some());
-    assert!(matches!(two.lock("a").await, Err(Error::Held { fence: held }) if held == fence));
-    assert!(matches!(two.lock("a").wait(Duration::ZERO).await, Err(Error::Held { fence: held }) if held == fence));
-    assert!(matches!(two.lock("a").wait(SPAN).await, Err(Error::Held { fence: held }) if held == fence));
+    assert_matches!(two.lock("a").await, Err(Error::Held { fence: held }) if held == fence);
+    assert_matches!(two.lock("a").wait(Duration::ZERO).await, Err(Error::Held { fence: held }) if held == fence);
+    assert_matches!(two.lock("a").wait(SPAN).await, Err(Error::Held { fence: held }) if held == fence);
     let line = tenure_sdk::coordination::watch::look(&one, guard.held.claim().right()).await.unwrap();
     assert_eq!(line.waiting, 0, "whoever waited in vain has left the line");
     let waits = tokio::spawn(async move { two.lock("a").wait_long().await });
@@ -108,7 +109,7 @@ async fn a_guard_hears_that_its_claim_was_given_back_in_its_name() {
     let (guard, kept) = (client.lock("a").session(&session).await.unwrap(), client.lock("b").session(&session).await);
     let (right, claim) = (guard.held.claim().right().clone(), guard.held.claim().id());
     let by_a_stranger = release(&other, right.clone(), (SessionId(0), claim)).await;
-    assert!(matches!(by_a_stranger, Err(Error::NotHeld { current }) if current == guard.fence()));
+    assert_matches!(by_a_stranger, Err(Error::NotHeld { current }) if current == guard.fence());
     assert!(guard.valid_for().is_some());
 
     let work = guard.run(std::future::pending::<()>());
@@ -130,7 +131,7 @@ async fn readers_share_a_lock() {
     let first = one.lock("a").shared().await.unwrap();
     let second = two.lock("a").shared().await.unwrap();
     assert_ne!(first.fence(), second.fence());
-    assert!(matches!(one.lock("a").await, Err(Error::Held { .. })));
+    assert_matches!(one.lock("a").await, Err(Error::Held { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,12 +156,12 @@ async fn a_semaphore_gives_out_no_more_than_it_has() {
     let node = node().await;
     let semaphore = node.client().semaphore("s", 3);
     let two = semaphore.acquire(2).await.unwrap();
-    assert!(matches!(semaphore.acquire(2).no_wait().await, Err(Error::Held { .. })));
+    assert_matches!(semaphore.acquire(2).no_wait().await, Err(Error::Held { .. }));
     let one = semaphore.acquire(1).await.unwrap();
     two.release().await.unwrap();
     drop(semaphore.acquire(2).await.unwrap());
     drop(one);
-    assert!(matches!(semaphore.acquire(4).await, Err(Error::Invalid(_))));
+    assert_matches!(semaphore.acquire(4).await, Err(Error::Invalid(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -220,7 +221,7 @@ async fn an_item_is_gone_when_it_is_done_and_back_when_it_is_not() {
     let last = queue.pop().await.unwrap();
     assert_eq!(last.value(), "low");
     last.done().await.unwrap();
-    assert!(matches!(queue.pop().no_wait().await, Err(Error::Held { .. })));
+    assert_matches!(queue.pop().no_wait().await, Err(Error::Held { .. }));
     assert_eq!(queue.waiting_items().await.unwrap(), 0);
 }
 
@@ -244,7 +245,7 @@ async fn what_is_done_once_has_one_outcome_for_all_and_a_failure_is_none() {
     let node = node().await;
     let once = node.client().once("migrate");
     let failed = once.run(|| async { Err::<u32, _>("no") }).await;
-    assert!(matches!(failed, Err(OnceError::Failed("no"))));
+    assert_matches!(failed, Err(OnceError::Failed("no")));
     assert_eq!(once.run(|| async { Ok::<u32, &str>(7) }).await.unwrap(), 7);
     assert_eq!(node.client().once("migrate").run(|| async { Ok::<u32, &str>(8) }).await.unwrap(), 7);
     assert_eq!(once.outcome().await.unwrap(), Some("7".into()));
@@ -264,7 +265,7 @@ async fn what_was_settled_without_an_outcome_is_done_with_none() {
     claim.settle("".into()).await.unwrap();
     once.run(|| async { Err::<(), _>("it is done already") }).await.unwrap();
     let number = once.run(|| async { Ok::<u32, &str>(7) }).await;
-    assert!(matches!(number, Err(OnceError::Cluster(Error::Codec(_)))), "{number:?}");
+    assert_matches!(number, Err(OnceError::Cluster(Error::Codec(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -280,7 +281,7 @@ async fn claims_go_on_under_another_session_when_somebody_has_ended_the_shared_o
     let guard = client.lock("a").await.unwrap();
     assert!(guard.fence() > lost.fence() && guard.valid_for().is_some());
     let refused = client.lock("b").session(&own).await;
-    assert!(matches!(refused, Err(Error::NoSession(session)) if session == own.id()), "who names a session means it");
+    assert_matches!(refused, Err(Error::NoSession(session)) if session == own.id(), "who names a session means it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,7 +303,7 @@ async fn what_is_done_and_cannot_be_recorded_is_said_to_be_so() {
     let large = |len| once.run(move || async move { Ok::<String, &str>("x".repeat(len)) });
     let unrecorded = large(64 * 1024).await;
     let expected = Error::TooLarge { len: 64 * 1024 + 2, limit: 64 * 1024 };
-    assert!(matches!(&unrecorded, Err(OnceError::Unrecorded(why)) if *why == expected), "{unrecorded:?}");
+    assert_matches!(&unrecorded, Err(OnceError::Unrecorded(why)) if *why == expected);
     assert_eq!(large(64 * 1024 - 2).await.map(|outcome| outcome.len()).unwrap(), 64 * 1024 - 2);
     assert_eq!(large(0).await.map(|outcome| outcome.len()).unwrap(), 64 * 1024 - 2, "it is recorded");
 }
@@ -398,7 +399,7 @@ async fn whoever_has_waited_until_the_end_keeps_what_was_granted_meanwhile() {
     let gone = take(ClaimState::Gone).await;
     assert_eq!(gone, (Err(Error::NotHeld { current: Fence(0) }), claim + wait));
     let (waiting, asked) = take(ClaimState::Waiting).await;
-    assert!(matches!(waiting, Err(Error::NoQuorum { maybe_applied: true, .. })), "{waiting:?}");
+    assert_matches!(waiting, Err(Error::NoQuorum { maybe_applied: true, .. }));
     assert_eq!(asked, claim + wait + release);
 }
 

@@ -6,6 +6,7 @@ mod coordination;
 #[cfg(test)]
 mod retries;
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -183,7 +184,7 @@ async fn a_task_with_a_further_parameter_waits_for_newer_code() {
     let add = |input: &'static str| client.submit_raw("add", input).retries(0);
     let newer = add("[1, 2, 3]").await.unwrap();
     for wrong in [add("[1]"), add("[1, 2] 3"), add("[1, 2, 3]").at_most_once()] {
-        assert!(matches!(wrong.await.unwrap().result().await, Err(Error::Task(TaskEnd::Failed(_)))));
+        assert_matches!(wrong.await.unwrap().result().await, Err(Error::Task(TaskEnd::Failed(_))));
     }
     let mut task = newer.view().await.unwrap();
     while task.attempts < 2 {
@@ -252,7 +253,7 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
 
     let stuck = client.submit::<Stuck>(()).await.unwrap();
     until(&begun, 1).await;
-    assert!(matches!(stuck.view().await.unwrap().state, TaskState::Assigned { .. }));
+    assert_matches!(stuck.view().await.unwrap().state, TaskState::Assigned { .. });
     stuck.cancel("enough").await.unwrap();
     assert_eq!(stuck.result().await, Err(Error::Task(TaskEnd::Cancelled("enough".into()))));
     until(&cancelled, 1).await;
@@ -282,7 +283,7 @@ async fn a_client_that_was_let_in_once_hears_of_no_refusal_any_more() {
     node.shutdown(Duration::from_secs(20)).await;
     for _ in 0..5 {
         let error = client.status().await.unwrap_err();
-        assert!(matches!(error, Error::NoQuorum { .. }), "its cluster may come back: {error}");
+        assert_matches!(error, Error::NoQuorum { .. }, "its cluster may come back: {error}");
     }
 }
 
@@ -296,11 +297,11 @@ async fn a_client_that_was_given_another_name_is_told_so() {
             other => break other.unwrap_err(),
         }
     };
-    assert!(matches!(&error, Error::NotLetIn(why) if why.contains("named \"single\"")), "{error}");
+    assert_matches!(&error, Error::NotLetIn(why) if why.contains("named \"single\""), "{error}");
     assert!(!error.maybe_applied() && !error.is_retryable());
     // The same error is returned if a lock request has a shorter time limit than the client.
     let error = client.lock("a").wait(Duration::from_millis(100)).await.map(drop).unwrap_err();
-    assert!(matches!(&error, Error::NotLetIn(_)), "{error}");
+    assert_matches!(&error, Error::NotLetIn(_), "{error}");
     node.shutdown(Duration::from_secs(20)).await;
 }
 
@@ -379,8 +380,8 @@ async fn keys_are_there_after_a_restart() {
     let node = builder().start().await.unwrap();
     let kv = node.client().kv();
     let first = kv.put("config/limit", "10").await.unwrap();
-    assert!(
-        matches!(kv.cas("config/limit", Revision(0), "11").await, Err(Error::Conflict { current }) if current == first)
+    assert_matches!(
+        kv.cas("config/limit", Revision(0), "11").await, Err(Error::Conflict { current }) if current == first
     );
     let second = kv.cas("config/limit", first, "12").await.unwrap();
     kv.put("gone", "soon").await.unwrap();
@@ -444,7 +445,7 @@ async fn a_session_of_a_nodes_own_client_names_its_run_and_ends_with_the_last_cl
     let node = single().start().await.unwrap();
     node.ready().await;
     let client = node.client();
-    let session = client.session(Duration::from_secs(600)).label("inside").fast_release().await.unwrap();
+    let session = client.session(Duration::from_mins(10)).label("inside").fast_release().await.unwrap();
     assert!(session.expires_in() > Duration::from_secs(500) && !session.is_lost());
     let views = client.sessions(SessionId(0), 100).await.unwrap();
     let view = views.iter().find(|view| view.id == session.id()).unwrap();
@@ -455,7 +456,7 @@ async fn a_session_of_a_nodes_own_client_names_its_run_and_ends_with_the_last_cl
     while client.sessions(SessionId(0), 100).await.unwrap().iter().any(|view| view.id == id) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let session = client.session(Duration::from_secs(60)).await.unwrap();
+    let session = client.session(Duration::from_mins(1)).await.unwrap();
     let lost = tokio::spawn({
         let session = session.clone();
         async move { session.lost().await }
@@ -467,7 +468,7 @@ async fn a_session_of_a_nodes_own_client_names_its_run_and_ends_with_the_last_cl
 
 /// A machine that stands still for seconds ends no session, and a handler that is stopped has seconds to return.
 const CALM: Profile =
-    Profile { election_timeout: Duration::from_secs(5), session: Duration::from_secs(120), ..Profile::DEV };
+    Profile { election_timeout: Duration::from_secs(5), session: Duration::from_mins(2), ..Profile::DEV };
 
 /// Applications may pass these types to `catch_unwind`. A lock inside a type would forbid that by default.
 #[test]

@@ -33,7 +33,7 @@ async fn a_worker_sets_the_policy_of_a_task_that_has_waited_for_it() {
         }
     };
     for is_last in [false, true] {
-        let task = tokio::time::timeout(Duration::from_secs(60), next()).await.expect("the delay replaces the backoff");
+        let task = tokio::time::timeout(Duration::from_mins(1), next()).await.expect("the delay replaces the backoff");
         assert_eq!(task.timeout_ms, 90_000);
         let failure =
             FailAttempt { attempt: task.attempt, fence: task.fence, retry_after_ms: Some(1), ..FailAttempt::default() };

@@ -19,7 +19,7 @@ struct Sleeper {
 #[tenure::actor]
 impl Sleeper {
     const KIND: &str = "sleeper";
-    const TIMEOUT: Duration = Duration::from_secs(3600);
+    const TIMEOUT: Duration = Duration::from_hours(1);
     type State = u32;
 
     pub async fn sleep(&self, count: &mut u32) {

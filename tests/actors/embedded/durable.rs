@@ -1,5 +1,6 @@
 //! Durable actors: failures of handlers and of hosts, effects, and states of other versions.
 
+use std::assert_matches;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,7 +91,7 @@ fn a_turn_is_recorded_whole_or_not_at_all() {
                 let error = a.call(effects(last)).await.unwrap_err();
                 assert!(error.to_string().contains(text) && !error.maybe_applied(), "{error}");
             }
-            assert!(matches!(kind.call("a", "7").await, Err(Error::Actor(ActorFailure::UnreadableMessage(_)))));
+            assert_matches!(kind.call("a", "7").await, Err(Error::Actor(ActorFailure::UnreadableMessage(_))));
 
             // A message without a caller is set aside, and the call behind it proceeds.
             let id = a.send(effects(FailUntilMended)).await.unwrap();

@@ -1,5 +1,6 @@
 //! Actors with methods: rejections, retries, internal methods and answers.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -104,14 +105,14 @@ fn a_rejection_is_final_and_typed_and_its_replay_is_the_same_message() {
         async |cluster| {
             let client = cluster.client(0).timeout(LONG);
             let tea = client.to::<Stock>("tea");
-            assert!(matches!(tea.take("many".into()).once("k").await, Err(CallError::Other(Error::Actor(_)))));
+            assert_matches!(tea.take("many".into()).once("k").await, Err(CallError::Other(Error::Actor(_))));
             assert_eq!(tea.tries().await, Ok(3));
 
             // The failure has freed its key.
             let take = || tea.take("2".into()).once("k");
             let id = take().send().await.unwrap();
             assert_eq!(take().await, Err(CallError::Rejected(SoldOut(0))));
-            assert!(matches!(tea.add(5, None).once("k").await, Err(Error::Invalid(why)) if why.contains("`take`")));
+            assert_matches!(tea.add(5, None).once("k").await, Err(Error::Invalid(why)) if why.contains("`take`"));
             assert_eq!((tea.tries().await, tea.add(5, None).await), (Ok(1), Ok(5)));
             assert_eq!(client.actors("stock").retry_dead([id]).await, Ok(1));
             assert_eq!((take().await, tea.add(0, None).await), (Ok(id), Ok(3)));

@@ -48,4 +48,4 @@ fn index_of(node: &str) -> usize {
     node[1..].parse::<usize>().expect("the nodes are n1, n2 and so on") - 1
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);

@@ -1,5 +1,7 @@
 //! Shards: the order of a handover, and the loss of a holder.
 
+use std::assert_matches;
+
 use tenure::kv::put;
 use tenure::prelude::*;
 
@@ -16,7 +18,7 @@ fn a_shard_moves_only_when_its_holder_has_stopped_or_is_lost() {
             let may_write = async |condition| kv.txn().when(condition).then(put("k", "v")).await.unwrap().held;
             let mut first = shards(0, 2).join().await.unwrap();
             let (stays, moves) = (first.next().await.unwrap(), first.next().await.unwrap());
-            assert!(matches!(shards(1, 3).join().await, Err(Error::Invalid(_))));
+            assert_matches!(shards(1, 3).join().await, Err(Error::Invalid(_)));
 
             let mut second = shards(1, 2).ttl(LONG).join().await.unwrap();
             assert_eq!(moves.until_revoked(std::future::pending::<()>()).await, None);

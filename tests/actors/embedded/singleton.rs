@@ -1,5 +1,6 @@
 //! Singletons: the order of messages and of instances, under a drain, a panic, a cut and a kill.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,8 +177,8 @@ fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() 
         async |mut cluster| {
             let client = cluster.client(0).timeout(LONG);
             let large = client.call_singleton("scribe", Request::Large).await;
-            assert!(
-                matches!(&large, Err(Error::Actor(ActorFailure::Unanswered(why))) if why.ends_with("has handled the call"))
+            assert_matches!(
+                &large, Err(Error::Actor(ActorFailure::Unanswered(why))) if why.ends_with("has handled the call")
             );
             assert!(large.unwrap_err().maybe_applied());
             let panic = ActorFailure::Unanswered("the actor has failed: it panicked: on purpose".into());
@@ -325,7 +326,7 @@ fn is_flushed_when_all_stop(nodes: usize) -> bool {
         future::join_all(nodes.iter().map(Node::seated)).await;
         // The default handler drops the call, which shows that the instance runs.
         let dropped = nodes[0].client().timeout(LONG).call_singleton("journal", Request::Fence).await;
-        assert!(matches!(dropped, Err(Error::Actor(_))), "{dropped:?}");
+        assert_matches!(dropped, Err(Error::Actor(_)));
         let voters = |node: &Node| node.members().snapshot().iter().filter(|it| it.part == Part::Voter).count();
         until(async || nodes.iter().all(|node| voters(node) == 3)).await;
         let drain = |index| if index == host { LONG } else { Duration::ZERO };

@@ -116,6 +116,6 @@ const ACTORS: u32 = 1_000;
 /// The state of a counter after one call is the JSON `1`.
 const STATE_BYTES: f64 = 1.0;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

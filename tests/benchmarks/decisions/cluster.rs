@@ -33,7 +33,7 @@ impl FrozenCluster {
     /// Creates the state. There is no master yet.
     pub(super) fn new() -> Result<Self, Diagnostic> {
         let mut state = State::default();
-        let register = Command::Register { ttl: Duration::from_secs(3600) };
+        let register = Command::Register { ttl: Duration::from_hours(1) };
         let session = match state.apply(TIME, &register, &mut Vec::new()) {
             Answer::Registered(session) => session,
             other => return Err(unexpected(&other)),

@@ -115,7 +115,7 @@ impl ConditionWait {
 /// others, which is one task for each original worker.
 pub(super) const SLOTS: u32 = 4;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A check reads a list of all nodes, so frequent checks would distort the CPU times. Pauses grow with the wait.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

@@ -79,4 +79,4 @@ const BATCH_SIZE: usize = 30;
 const TTL_MS: u64 = 300_000;
 
 /// The measurement must end before the workers expire.
-const LENGTH_MAX: Duration = Duration::from_secs(60);
+const LENGTH_MAX: Duration = Duration::from_mins(1);

@@ -111,7 +111,7 @@ async fn time_until_next_holder(rig: &Rig, signal: Signal, ttl: Duration) -> Res
 const LOCK: &str = "bench";
 
 /// A time to live that does not run out during a measurement.
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The time to live for the session of a process that is frozen.
 const TTL: Duration = Duration::from_secs(2);

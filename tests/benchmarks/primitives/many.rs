@@ -85,7 +85,7 @@ const MANY: usize = 10_000;
 
 const BATCH_SIZE: usize = 256;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// By then each watch has sent a new request, because a node responds within nine seconds even if nothing has changed.
 const WATCH_CYCLE: Duration = Duration::from_secs(10);

@@ -25,7 +25,7 @@ pub fn publish(cx: &ActorCx, count: u32) -> Result<(), tenure::Error> {
 
 /// Starts this node's share of the subscribers.
 pub async fn subscribe(client: &Client, node: usize) -> Outcome {
-    let echoes = client.clone().timeout(Duration::from_secs(60)).sharded::<Message>(ECHOES)?;
+    let echoes = client.clone().timeout(Duration::from_mins(1)).sharded::<Message>(ECHOES)?;
     for size in SIZES {
         let share = (node..size).step_by(3).count();
         let unfinished = Arc::new(AtomicUsize::new(share));
@@ -85,7 +85,7 @@ async fn all_nodes(client: &Client, prefix: &str) -> Outcome {
     let began = Instant::now();
     for node in 0..3 {
         while client.kv().get(format!("{prefix}/{node}")).await?.is_none() {
-            if began.elapsed() > Duration::from_secs(300) {
+            if began.elapsed() > Duration::from_mins(5) {
                 return Err(format!("node {node} has not {prefix}").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -141,7 +141,7 @@ async fn fail_over(node: &Node, index: usize, host: HelperProcess) -> Outcome<Fi
     let began = Instant::now();
     drop(host);
     while let Err(why) = call().await {
-        if began.elapsed() > Duration::from_secs(60) {
+        if began.elapsed() > Duration::from_mins(1) {
             return Err(why.into());
         }
     }
@@ -161,7 +161,7 @@ async fn idle_actors(node: &Node, hosts: &[HelperProcess]) -> Outcome<Figure> {
 
 /// Waits until each of the two hosts has half of the shards.
 async fn balanced(node: &Node) -> Outcome {
-    let shards = node.client().timeout(Duration::from_secs(60)).shards("echo", 256);
+    let shards = node.client().timeout(Duration::from_mins(1)).shards("echo", 256);
     while shards.holders().await?.members.iter().filter(|host| host.holding.grants.len() == 128).count() < 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

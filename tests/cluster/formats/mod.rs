@@ -10,6 +10,7 @@ mod format_16;
 mod part;
 mod tails;
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
@@ -73,7 +74,7 @@ fn data_of_format_11_opens_whole() {
 fn data_of_format_12_opens_whole() {
     let Opened { cluster, .. } = &Opened::from("format-12.tar.gz");
     check_format_11(cluster);
-    assert!(matches!(&cluster.problems(&ProblemCode::ScheduleSkips)[..], [one] if one.starts_with("warning")));
+    assert_matches!(&cluster.problems(&ProblemCode::ScheduleSkips)[..], [one] if one.starts_with("warning"));
 }
 
 #[test]

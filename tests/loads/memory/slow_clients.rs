@@ -90,4 +90,4 @@ const VALUE: usize = 1_000_000;
 const ROUNDS: usize = 50;
 
 /// Time limit of a round. A debug build on a busy machine needs minutes to encode 300 large responses.
-const ROUND_MAX: Duration = Duration::from_secs(600);
+const ROUND_MAX: Duration = Duration::from_mins(10);

@@ -1,5 +1,6 @@
 //! Tests of the steps that run code.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -245,7 +246,7 @@ async fn an_input_that_new_code_cannot_read_pauses(client: &Client) {
     let (step, why) = pause_after_deployment(client, task.id(), "input").await;
     assert!(step.is_empty() && why.contains("the type has changed"), "{step}: {why}");
     let without_steps = client.submit::<retyped>(Case("input".into())).await.unwrap();
-    assert!(matches!(without_steps.result().await, Err(Error::Task(TaskEnd::Failed(_)))));
+    assert_matches!(without_steps.result().await, Err(Error::Task(TaskEnd::Failed(_))));
 }
 
 /// Changes the code of a task while it sleeps, and wakes it. Returns the step and the reason of its pause.
@@ -284,7 +285,7 @@ fn a_value_waits_for_room() {
         client.skip_wait(task.id(), "rest").await.unwrap();
         until(async || !notes("room").is_empty()).await;
         // This write gives the cluster the time to refuse the step.
-        assert!(matches!(client.kv().put("more".to_owned(), vec![0_u8; 1 << 20]).await, Err(Error::Quota(_))));
+        assert_matches!(client.kv().put("more".to_owned(), vec![0_u8; 1 << 20]).await, Err(Error::Quota(_)));
         client.set_quota(128 << 20).await.unwrap();
         task.result().await.unwrap();
         assert_eq!(notes("room"), ["ran"]);

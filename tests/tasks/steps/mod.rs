@@ -93,9 +93,9 @@ static NOTES: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
 /// With these timers, a busy machine loses no attempt.
 const CALM: Profile =
-    Profile { election_timeout: Duration::from_secs(5), session: Duration::from_secs(120), ..Profile::DEV };
+    Profile { election_timeout: Duration::from_secs(5), session: Duration::from_mins(2), ..Profile::DEV };
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// A wait that only a client ends.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);

@@ -524,7 +524,7 @@ fn cookie(cluster_name: &str, secret: Option<&str>) -> String {
 async fn warn_for_ever() {
     loop {
         tracing::warn!("links are not encrypted and may leave this machine (insecure)");
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
     }
 }
 

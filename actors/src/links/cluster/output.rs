@@ -135,4 +135,4 @@ pub(super) const MAGIC: [u8; 4] = *b"TENO";
 pub(super) const VIEW_MAGIC: [u8; 4] = *b"TENV";
 
 /// The longest wait of one request.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_mins(1);

@@ -9,6 +9,7 @@ mod forgotten;
 mod other_process;
 mod tls;
 
+use std::assert_matches;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -232,7 +233,7 @@ async fn a_pause_before_a_dial_ends_when_a_peer_claims_the_address() {
     let (a, mut inbox_a) = start(identity(1)).await;
     let (b, _inbox_b) = start(identity(2)).await;
     let mut changes = a.shared.changes.subscribe();
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
     let mut waiting = std::pin::pin!(dial::wait(&a.shared, b.address(), day, &mut changes));
     tokio::select! {
         biased;
@@ -241,7 +242,7 @@ async fn a_pause_before_a_dial_ends_when_a_peer_claims_the_address() {
     }
     b.set_targets(vec![target(&a)]);
     up(&mut inbox_a).await;
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("not the whole day");
+    tokio::time::timeout(Duration::from_mins(1), waiting).await.expect("not the whole day");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -279,7 +280,7 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
     assert_eq!(down(&mut inbox_a).await.1, Closed::BySelf);
     // The next link is another connection, so it can arrive before the end of this one.
     let why = down(&mut inbox_b).await.1;
-    assert!(matches!(why, Closed::ByPeer | Closed::Replaced), "{why:?}");
+    assert_matches!(why, Closed::ByPeer | Closed::Replaced);
     for inbox in [&mut inbox_a, &mut inbox_b] {
         until(inbox, |event| match event {
             LinkEvent::Evidence { .. } => panic!("evidence against the living"),

@@ -1,5 +1,6 @@
 //! Tests of backups: what was saved comes back, and nothing else passes for a backup.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -25,7 +26,7 @@ fn state(version: Version, keys: u64, len: usize) -> State {
     for next in 2..=version.0 {
         apply(Command::Raise { version: Version(next) });
     }
-    let answer = apply(Command::Register { ttl: Duration::from_secs(60) });
+    let answer = apply(Command::Register { ttl: Duration::from_mins(1) });
     let Answer::Registered(session) = answer else { panic!("no session: {answer:?}") };
     for seq in (1..=keys).map(Seq) {
         let operation = Operation::Put(Put::new(format!("key/{seq}"), vec![7; len]));
@@ -77,7 +78,7 @@ fn a_later_format_and_other_files_are_refused() {
     let (found, known) = (found.to_string(), tables::NEWEST_FORMAT);
     assert!(found.contains(&format!("format {}", known + 1)) && found.contains(&format!("format {known}")), "{found}");
     for other in [&b"tenure.redb"[..], b"\x7fELF"] {
-        assert!(matches!(Backup::read(other), Err(BackupError::Foreign)), "{other:?}");
+        assert_matches!(Backup::read(other), Err(BackupError::Foreign), "{other:?}");
     }
 }
 
@@ -94,8 +95,8 @@ fn a_later_format_is_checked_for_a_copy() {
         decoder.finish()
     };
     assert_eq!(copy(None).unwrap(), whole.len() as u64);
-    assert!(matches!(copy(Some(16)), Err(BackupError::Format { .. })), "the first frame is unknown");
-    assert!(matches!(copy(Some(whole.len() - 1)), Err(BackupError::Damaged { .. })));
+    assert_matches!(copy(Some(16)), Err(BackupError::Format { .. }), "the first frame is unknown");
+    assert_matches!(copy(Some(whole.len() - 1)), Err(BackupError::Damaged { .. }));
 }
 
 #[test]
@@ -103,8 +104,8 @@ fn no_beginning_of_a_backup_passes_for_a_whole_one() {
     let file = file(&state(Version::FIRST, 2, 10));
     for len in 0..file.len() {
         let found = Backup::read(&file[..len]);
-        assert!(
-            matches!(found, Err(BackupError::Incomplete { position }) if position == len as u64),
+        assert_matches!(
+            found, Err(BackupError::Incomplete { position }) if position == len as u64,
             "{len}: {found:?}"
         );
     }
@@ -150,7 +151,7 @@ fn a_reader_holds_no_more_than_a_piece() {
     let mut decoder = Decoder::default();
     decoder.add(&file(&State::default())[..12]);
     decoder.add(&[0xff; 8]);
-    assert!(matches!(decoder.next_piece(), Err(BackupError::Damaged { position: 12, .. })), "it waits for no more");
+    assert_matches!(decoder.next_piece(), Err(BackupError::Damaged { position: 12, .. }), "it waits for no more");
 
     let file = file(&state(Version::FIRST, 160, 100_000));
     let (mut decoder, mut most) = (Decoder::default(), 0);
@@ -185,7 +186,7 @@ fn a_directory_with_anything_in_it_is_refused_and_stays_as_it_is() {
     let path = folder.path();
     fs::write(path.join("letter"), "").unwrap();
     let refused = restore(path, &saved, NEW, "photos", NOW);
-    assert!(matches!(&refused, Err(RestoreError::NotEmpty { file, .. }) if file == Path::new("letter")), "{refused:?}");
+    assert_matches!(&refused, Err(RestoreError::NotEmpty { file, .. }) if file == Path::new("letter"));
     assert_eq!(names(path), ["letter"]);
     fs::remove_file(path.join("letter")).unwrap();
 
@@ -193,5 +194,5 @@ fn a_directory_with_anything_in_it_is_refused_and_stays_as_it_is() {
     fs::create_dir_all(path.join("recovery.new/new")).unwrap();
     restore(path, &saved, NEW, "photos", NOW).unwrap();
     let again = restore(path, &saved, NEW, "photos", NOW);
-    assert!(matches!(again, Err(RestoreError::NotEmpty { .. })), "{again:?}");
+    assert_matches!(again, Err(RestoreError::NotEmpty { .. }));
 }

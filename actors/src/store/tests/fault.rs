@@ -1,5 +1,6 @@
 //! Tests with disks that fail or are full: the first error is final, and everything acknowledged before it stays.
 
+use std::assert_matches;
 use std::io::ErrorKind;
 use std::sync::mpsc;
 
@@ -34,7 +35,7 @@ fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
         // The disk may work again, but the store does not.
         for _ in 0..3 {
             let later = store.commit(&script.clone().commit()).unwrap_err();
-            assert!(matches!(&later, StoreError::Halted { first } if *first == error.to_string()), "{later}");
+            assert_matches!(&later, StoreError::Halted { first } if *first == error.to_string(), "{later}");
         }
         drop(store);
         platter.kill();
@@ -80,7 +81,7 @@ fn a_disk_that_fails_while_a_log_is_opened_is_not_taken_for_a_damaged_log() {
             harm(&platter, failures);
             match open(&platter) {
                 Ok(found) => break assert!(same(&found, &script.model)),
-                Err(error) => assert!(matches!(error, StoreError::Io { .. }), "{name} from {failures} on: {error}"),
+                Err(error) => assert_matches!(error, StoreError::Io { .. }, "{name} from {failures} on: {error}"),
             }
             failures += 1;
         }
@@ -161,7 +162,7 @@ fn a_full_disk_is_called_full() {
     let mut script = Script::new(1, store.load().unwrap());
     platter.arm(Fault::Fail { at: 0, kind: ErrorKind::StorageFull, lasts: true });
     let error = store.commit(&script.commit()).unwrap_err();
-    assert!(matches!(error, StoreError::Full { .. }));
+    assert_matches!(error, StoreError::Full { .. });
     assert!(error.to_string().starts_with("disk full: cannot write test.journal: "), "{error}");
 }
 
@@ -174,7 +175,7 @@ fn the_handle_tells_a_full_disk_from_other_failures() {
         platter.arm(Fault::Fail { at: 0, kind, lasts: true });
         let (thread, events) = super::thread::start(store);
         assert!(thread.handle().sign().blocking_recv().is_err());
-        assert!(matches!(events.recv(), Ok(StoreEvent::Failed { .. })));
+        assert_matches!(events.recv(), Ok(StoreEvent::Failed { .. }));
         assert_eq!(thread.handle().is_full(), kind == ErrorKind::StorageFull);
     }
 }

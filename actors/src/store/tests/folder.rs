@@ -1,5 +1,6 @@
 //! Tests of identities and incarnations, and of the errors for directories that cannot be used.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -32,7 +33,7 @@ fn incarnations_grow_whatever_the_clock_says() {
 fn a_file_system_that_knows_no_directories_is_refused() {
     for path in ["/proc/nope", "/proc/nope/deeper"] {
         let error = DiskStore::open(path.as_ref(), 0, NodeId(7)).map(drop).unwrap_err();
-        assert!(matches!(error, StoreError::Io { .. }), "{error}");
+        assert_matches!(error, StoreError::Io { .. }, "{error}");
     }
 }
 
@@ -54,7 +55,7 @@ fn a_path_that_is_not_a_directory_is_refused_by_name() {
     fs::write(&path, "here already").unwrap();
     for path in [path.clone(), path.join("below")] {
         let error = DiskStore::open(&path, 0, NodeId(7)).unwrap_err();
-        assert!(matches!(&error, StoreError::Io { .. }), "{error}");
+        assert_matches!(&error, StoreError::Io { .. }, "{error}");
         assert!(error.to_string().contains(&path.display().to_string()), "{error}");
     }
 }
@@ -62,7 +63,7 @@ fn a_path_that_is_not_a_directory_is_refused_by_name() {
 #[test]
 fn a_directory_that_takes_no_files_is_refused_by_name() {
     let error = DiskStore::open("/proc/self/fd".as_ref(), 0, NodeId(7)).unwrap_err();
-    assert!(matches!(&error, StoreError::Io { .. }), "{error}");
+    assert_matches!(&error, StoreError::Io { .. }, "{error}");
     assert!(error.to_string().contains("/proc/self/fd"), "{error}");
 }
 
@@ -72,7 +73,7 @@ fn another_programs_file_is_refused() {
     for content in ["", "not a log", &"x".repeat(10_000)] {
         fs::write(folder.path().join("tenure.redb"), content).unwrap();
         let error = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap_err();
-        assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
+        assert_matches!(error, StoreError::Corrupt { .. }, "{error}");
         assert_eq!(fs::read_to_string(folder.path().join("tenure.redb")).unwrap(), content, "it is left alone");
     }
 }
@@ -95,11 +96,11 @@ fn a_store_whose_directory_is_gone_acknowledges_nothing() {
         store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
         harm(&path).unwrap();
         let error = store.commit(&[StoreChange::Batch(batch(2))]).unwrap_err();
-        assert!(
-            matches!(&error, StoreError::Gone { folder, file: missing } if *folder == path && missing == file),
+        assert_matches!(
+            &error, StoreError::Gone { folder, file: missing } if *folder == path && missing == file,
             "{number}: {error}"
         );
-        assert!(matches!(store.commit(&[StoreChange::Batch(batch(3))]), Err(StoreError::Halted { .. })));
+        assert_matches!(store.commit(&[StoreChange::Batch(batch(3))]), Err(StoreError::Halted { .. }));
     }
 }
 
@@ -216,6 +217,6 @@ fn a_retired_identity_never_comes_back() {
     DiskStore::open(folder.path(), 0, NodeId(7)).unwrap().retire().unwrap();
     for _ in 0..2 {
         let error = DiskStore::open(folder.path(), 0, NodeId(8)).unwrap_err();
-        assert!(matches!(error, StoreError::Retired { node: NodeId(7), .. }), "{error}");
+        assert_matches!(error, StoreError::Retired { node: NodeId(7), .. }, "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of snapshots: written in parallel with batches, read chunk by chunk, installed, and removed in the end.
 
+use std::assert_matches;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Instant;
 
@@ -223,7 +224,7 @@ fn a_rotten_chunk_is_reported_by_place() {
     let error = match DiskStore::on_simulated_disk(&Platter::new(image), 0, None) {
         Ok(mut store) => {
             let read = store.read(super::image::at(1), 2).unwrap_err();
-            assert!(matches!(read, StoreError::Corrupt { .. }), "{read}");
+            assert_matches!(read, StoreError::Corrupt { .. }, "{read}");
             store.load().unwrap_err()
         }
         Err(error) => error,

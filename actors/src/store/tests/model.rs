@@ -1,5 +1,7 @@
 //! Tests that compare the data in a store with a simple model.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tenure_protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};
 use tenure_protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
@@ -87,7 +89,7 @@ fn an_entry_of_the_greatest_size_is_kept_and_a_greater_one_refused() {
     let large = |index, len| Persist { append: vec![entry(index, len)], ..Persist::default() };
     commit(&mut store, [large(1, tenure_protocol::wire::MAX_COMMAND)]).unwrap();
     let error = commit(&mut store, [large(2, tenure_protocol::wire::MAX_ENCODED)]).unwrap_err();
-    assert!(matches!(error, StoreError::Record(_)), "{error}");
+    assert_matches!(error, StoreError::Record(_), "{error}");
     drop(store);
     let found = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap().load().unwrap();
     assert_eq!(found.entries, [entry(1, tenure_protocol::wire::MAX_COMMAND)]);

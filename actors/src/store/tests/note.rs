@@ -1,5 +1,6 @@
 //! Tests of notes: they are written as a whole, and before a genesis is acknowledged.
 
+use std::assert_matches;
 use std::fs;
 
 use tenure_protocol::durable::{Ballot, Genesis, Persist};
@@ -39,5 +40,5 @@ fn the_notes_of_a_genesis_are_there_before_it_is_acknowledged() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "photos\n");
 
     let error = store(&folder.path().join("not/there")).commit(&accept).unwrap_err();
-    assert!(matches!(error, StoreError::Io { .. }), "{error}");
+    assert_matches!(error, StoreError::Io { .. }, "{error}");
 }

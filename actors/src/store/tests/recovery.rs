@@ -1,5 +1,6 @@
 //! Tests of recoveries: a data directory is converted for a new cluster, even if a crash interrupts it.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -43,7 +44,7 @@ fn a_recovered_directory_belongs_to_another_node_and_the_old_files_stay() {
     let before = fs::read(path.join("tenure.redb")).unwrap();
     let recovery = Recovery::read(path, 1).unwrap();
     assert_eq!((recovery.remembered.node, recovery.remembered.last), (NodeId(1), GENESIS));
-    assert!(matches!(Recovery::read(path, 1), Err(RecoveryError::Store(StoreError::InUse { .. }))));
+    assert_matches!(Recovery::read(path, 1), Err(RecoveryError::Store(StoreError::InUse { .. })));
     drop(recovery);
     assert_eq!(names(path), ["cluster", "join", "members", "tenure.journal", "tenure.lock", "tenure.redb"]);
     assert_eq!(fs::read(path.join("tenure.redb")).unwrap(), before, "reading changes nothing");
@@ -117,11 +118,11 @@ fn a_recovery_that_fails_leaves_only_the_old_files() {
 fn directories_without_anything_to_recover_are_refused_and_stay_as_they_are() {
     let folder = tempfile::tempdir().unwrap();
     let missing = folder.path().join("missing");
-    assert!(matches!(Recovery::read(&missing, 1), Err(RecoveryError::NoData(_))));
+    assert_matches!(Recovery::read(&missing, 1), Err(RecoveryError::NoData(_)));
     assert!(!missing.exists(), "a folder is not created by a look at it");
     drop(DiskStore::open(folder.path(), 1, NodeId(1)).unwrap());
     let found = Recovery::read(folder.path(), 1);
-    assert!(matches!(found, Err(RecoveryError::Unrecoverable { why: Unrecoverable::Empty, .. })));
+    assert_matches!(found, Err(RecoveryError::Unrecoverable { why: Unrecoverable::Empty, .. }));
     fs::write(folder.path().join("tenure.redb"), "rot").unwrap();
     let found = Recovery::read(folder.path(), 1).unwrap_err().to_string();
     assert!(found.starts_with(&format!("{} is corrupt", folder.path().join("tenure.redb").display())), "{found}");
@@ -133,7 +134,7 @@ fn a_damaged_journal_is_read_up_to_the_damage() {
     let folder = killed(7);
     let path = folder.path();
     let before = files(path, "");
-    assert!(matches!(DiskStore::open(path, 1, NodeId(5)), Err(StoreError::Corrupt { .. })));
+    assert_matches!(DiskStore::open(path, 1, NodeId(5)), Err(StoreError::Corrupt { .. }));
     let recovery = Recovery::read(path, 1).unwrap();
     assert_eq!((recovery.remembered.node, recovery.remembered.last.index), (NodeId(1), Index(6)));
     assert_eq!(recovery.damaged, Some(path.join("tenure.redb")));
@@ -202,7 +203,7 @@ fn a_damaged_log_of_a_later_format_is_refused() {
     tables::transaction(&db, path, |rows| rows.put(tables::FORMAT_ROW, &(tables::NEWEST_FORMAT + 1))).unwrap();
     drop(db);
     let found = Recovery::read(path, 1);
-    assert!(matches!(found, Err(RecoveryError::Store(StoreError::Format { .. }))), "{found:?}");
+    assert_matches!(found, Err(RecoveryError::Store(StoreError::Format { .. })));
 }
 
 /// Creates a data directory of node 1 of three as it is after a kill: ten entries, the last ones in the journal. The

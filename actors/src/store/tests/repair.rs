@@ -1,6 +1,7 @@
 //! Tests of damaged logs on a real disk: they are given up with their identity, kept for the operator, and replaced by
 //! an empty one.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -50,7 +51,7 @@ fn a_log_that_was_given_up_is_refused_if_it_is_put_back() {
     let aside = reopen(folder.path(), 8).2.unwrap().aside;
     fs::rename(aside, folder.path().join(FILE)).unwrap();
     let error = open_or_replace(folder.path(), 0, true, || NodeId(9)).map(drop).unwrap_err();
-    assert!(matches!(error, StoreError::Retired { node: NodeId(7), .. }), "{error}");
+    assert_matches!(error, StoreError::Retired { node: NodeId(7), .. }, "{error}");
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn only_damage_costs_an_identity() {
     let folder = tempfile::tempdir().unwrap();
     let store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
     let error = open_or_replace(folder.path(), 0, true, || NodeId(8)).map(drop).unwrap_err();
-    assert!(matches!(error, StoreError::InUse { .. }), "{error}");
+    assert_matches!(error, StoreError::InUse { .. }, "{error}");
     drop(store);
     assert_eq!(reopen(folder.path(), 8).1.node, NodeId(7));
 }
@@ -128,7 +129,7 @@ fn a_log_that_does_not_say_who_votes_is_set_aside_where_other_voters_are_known()
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join(FILE), "not a log").unwrap();
     let error = open_or_replace(folder.path(), 0, false, || NodeId(8)).map(drop).unwrap_err();
-    assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
+    assert_matches!(error, StoreError::Corrupt { .. }, "{error}");
     assert_eq!(fs::read_to_string(folder.path().join(FILE)).unwrap(), "not a log");
     assert_eq!(reopen(folder.path(), 8).1.node, NodeId(8));
 }

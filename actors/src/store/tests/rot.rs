@@ -1,6 +1,8 @@
 //! Tests of files that have changed since they were written: the store returns an error, and never panics or reads
 //! other data.
 
+use std::assert_matches;
+
 use tenure_protocol::NodeId;
 use tenure_protocol::durable::Durable;
 use tenure_state::dice::Dice;
@@ -75,7 +77,7 @@ fn a_file_that_lost_its_end_is_reported() {
     let (image, _) = written();
     for len in [1, 100, PAGE, image.len() / 2, image.len() - 1] {
         let error = read(image[..len].to_vec()).unwrap_err();
-        assert!(matches!(error, StoreError::Corrupt { .. }), "{len}: {error}");
+        assert_matches!(error, StoreError::Corrupt { .. }, "{len}: {error}");
     }
 }
 

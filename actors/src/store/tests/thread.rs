@@ -1,5 +1,6 @@
 //! Tests of the store's thread: order, group commits, panics, and its end.
 
+use std::assert_matches;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Instant;
 
@@ -55,7 +56,7 @@ fn a_panic_is_a_failure() {
     assert_eq!(size.recv(), Ok(1));
     thread.handle().persist(batch(2));
     drop(open);
-    assert!(matches!(events.recv(), Ok(StoreEvent::Failed { message }) if message.starts_with("panicked: the test")));
+    assert_matches!(events.recv(), Ok(StoreEvent::Failed { message }) if message.starts_with("panicked: the test"));
     thread.handle().persist(batch(3));
     thread.shutdown();
     assert!(events.recv().is_err(), "nothing is said after a failure");

@@ -177,11 +177,11 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
 }
 
 /// The default time for which a node stores the idempotency key of a message.
-const KEEP: Duration = Duration::from_secs(3600);
+const KEEP: Duration = Duration::from_hours(1);
 
 /// The time for which a key is stored beyond the timeout. A frozen node may still hold a request that this client has
 /// abandoned. If it resumes within this time, the key keeps the message from being handled twice.
-const LATE_REQUEST: Duration = Duration::from_secs(600);
+const LATE_REQUEST: Duration = Duration::from_mins(10);
 
 /// Number of rows that one request asks for. A node returns no more than this.
 const PAGE: u32 = 1_000;

@@ -79,7 +79,7 @@ mod tests {
             };
             nodes.push(serve(axum::Router::new().fallback(respond)).await);
         }
-        let client = Cluster::new(nodes).timeout(Duration::from_secs(60));
+        let client = Cluster::new(nodes).timeout(Duration::from_mins(1));
         for (now, expected) in [(["old"; 3], "old"), (["new", "old", "old"], "old"), (["new"; 3], "new")] {
             *clusters.lock() = now;
             let reply = client.send(Request::get("/v1/status")).await.unwrap();

@@ -358,8 +358,8 @@ mod tests {
     async fn https_without_an_authority_says_how_to_name_one() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = format!("https://{}", listener.local_addr().unwrap());
-        let cluster = Cluster::new([node]).timeout(Duration::from_secs(3_600)).awaiting_start();
-        let answer = tokio::time::timeout(Duration::from_secs(60), cluster.get::<Value>("/v1/status")).await;
+        let cluster = Cluster::new([node]).timeout(Duration::from_hours(1)).awaiting_start();
+        let answer = tokio::time::timeout(Duration::from_mins(1), cluster.get::<Value>("/v1/status")).await;
         let error = answer.expect("waiting cannot help").unwrap_err();
         assert!(error.hint.unwrap().contains("--context"));
     }

@@ -112,10 +112,9 @@ mod tests {
         let [one, two] = silent.each_ref().map(|node| node.local_addr().unwrap().to_string());
         let well = serve(axum::Router::new().fallback(async || DOCUMENT)).await;
         // No try at a silent node ends during the test.
-        let long = Duration::from_secs(3_600);
+        let long = Duration::from_hours(1);
         let cluster = Cluster { share_max: long, ..Cluster::new([one, two, well.clone()]).within(long) };
-        let reply =
-            tokio::time::timeout(Duration::from_secs(60), cluster.send_hedged(Request::get("/v1/status"))).await;
+        let reply = tokio::time::timeout(Duration::from_mins(1), cluster.send_hedged(Request::get("/v1/status"))).await;
         assert_eq!(reply.expect("the last node was not asked").unwrap().node, well);
         assert_eq!(cluster.preferred.load(Ordering::Relaxed), 2);
     }
@@ -127,7 +126,7 @@ mod tests {
             assert!(share_ms > 50_000, "{share_ms}");
             DOCUMENT
         };
-        let (node, timeout) = (serve(axum::Router::new().fallback(respond)).await, Duration::from_secs(60));
+        let (node, timeout) = (serve(axum::Router::new().fallback(respond)).await, Duration::from_mins(1));
         let cluster = Cluster { share_max: timeout, ..Cluster::new([node]).within(timeout) };
         cluster.send_hedged(Request::get("/v1/status")).await.unwrap();
     }

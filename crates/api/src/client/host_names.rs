@@ -208,7 +208,7 @@ mod tests {
         await_end_of_lookup(&names, "n1.test").await;
         assert_eq!(lookups.load(Ordering::Relaxed), 1);
         // No further lookup ends.
-        cluster.timeout(Duration::from_secs(60)).get::<Value>("/v1/status").await.unwrap();
+        cluster.timeout(Duration::from_mins(1)).get::<Value>("/v1/status").await.unwrap();
     }
 
     #[tokio::test]
@@ -229,7 +229,7 @@ mod tests {
         let node = serve(axum::Router::new().fallback(async || DOCUMENT)).await;
         let names = HostNames::new(|_| Ok(loopback(1)));
         let nodes = [node.as_str(), "https://n2.test:1", "[::1]:1", "unix:/a"].map(String::from);
-        let cluster = Cluster { names: names.clone(), ..Cluster::new(nodes) }.timeout(Duration::from_secs(60));
+        let cluster = Cluster { names: names.clone(), ..Cluster::new(nodes) }.timeout(Duration::from_mins(1));
         cluster.get::<Value>("/v1/status").await.unwrap();
         assert_eq!(names.hosts.lock().keys().cloned().collect::<Vec<String>>(), ["n2.test"]);
     }

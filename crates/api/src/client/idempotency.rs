@@ -176,7 +176,7 @@ mod tests {
     }
 
     async fn write(nodes: Vec<String>) -> Result<Reply, Diagnostic> {
-        Cluster::new(nodes).timeout(Duration::from_secs(60)).send(Request::post("/v1/txn").with_random_key()).await
+        Cluster::new(nodes).timeout(Duration::from_mins(1)).send(Request::post("/v1/txn").with_random_key()).await
     }
 
     #[tokio::test]

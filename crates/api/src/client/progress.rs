@@ -116,7 +116,7 @@ pub const RATE_MIN: u64 = 1024;
 /// The slowest assumed link behind a buffer, in bytes per second, and the longest time that data may stay in the
 /// buffer.
 const BUFFERED_RATE_MIN: u64 = 8 * 1024;
-const BUFFERED_MAX: Duration = Duration::from_secs(60);
+const BUFFERED_MAX: Duration = Duration::from_mins(1);
 
 /// Number of readings within a time limit, and the longest time between two.
 const READINGS: u32 = 8;

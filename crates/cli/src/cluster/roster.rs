@@ -223,7 +223,7 @@ async fn found(without: Vec<String>, frame: &CommandFrame) -> Result<Exit, Diagn
 }
 
 /// Time limit for a change, unless `--timeout` is given.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time that a node may take to respond to a request for a leadership transfer.
 const TRANSFER_WAIT: Duration = Duration::from_secs(5);

@@ -152,9 +152,9 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 /// `.local/state/tenure` in the home directory. If `HOME` is not set, the system's user database names the home
 /// directory.
 fn directory() -> Option<PathBuf> {
-    set("TENURE_CONTEXT").or_else(|| set("XDG_STATE_HOME").map(|state| state.join("tenure"))).or_else(|| {
-        std::env::home_dir().filter(|home| !home.as_os_str().is_empty()).map(|home| home.join(".local/state/tenure"))
-    })
+    set("TENURE_CONTEXT")
+        .or_else(|| set("XDG_STATE_HOME").map(|state| state.join("tenure")))
+        .or_else(|| std::env::home_dir().filter(|home| !home.is_empty()).map(|home| home.join(".local/state/tenure")))
 }
 
 /// Returns the path in an environment variable, unless it is empty. `~` stands for the home directory.

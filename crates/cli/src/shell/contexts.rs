@@ -156,7 +156,7 @@ fn unknown(name: &str) -> Diagnostic {
 /// Returns the path of the file: `context.toml` in `TENURE_CONTEXT`, or in `tenure` in `XDG_CONFIG_HOME`, or in
 /// `.config/tenure` in the home directory.
 pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
-    let home = || std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
+    let home = || std::env::home_dir().filter(|home| !home.is_empty());
     // `set` returns the path in an environment variable, if that variable is set.
     let directory = set("TENURE_CONTEXT")
         .or_else(|| set("XDG_CONFIG_HOME").map(|config| config.join("tenure")))

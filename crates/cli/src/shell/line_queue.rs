@@ -125,7 +125,7 @@ mod tests {
         let mut text = vec![0; BYTES_MAX];
         reader.read_exact(&mut text).unwrap();
         assert!(text.chunks(BYTES_MAX / 4).zip(0..).all(|(line, number)| line.iter().all(|byte| *byte == number)));
-        assert!(queue.flush(Duration::from_secs(600)));
+        assert!(queue.flush(Duration::from_mins(10)));
         assert_eq!(Vec::from_iter(reported.try_iter()), [6]);
     }
 
@@ -134,6 +134,6 @@ mod tests {
         let (_, writer) = io::pipe().unwrap();
         let queue = LineQueue::start(writer, || {}, |_| {}).unwrap();
         queue.push(b"lost\n".to_vec());
-        assert!(queue.flush(Duration::from_secs(600)));
+        assert!(queue.flush(Duration::from_mins(10)));
     }
 }

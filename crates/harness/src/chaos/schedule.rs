@@ -309,7 +309,7 @@ const WORKER_LEASE: Duration = Duration::from_secs(10);
 const SUCCESSOR_TIME: Duration = Duration::from_secs(3);
 
 /// The longest time to live of a session that the long faults outlast. It keeps a schedule from taking hours.
-pub(super) const TTL_MAX: Duration = Duration::from_secs(60);
+pub(super) const TTL_MAX: Duration = Duration::from_mins(1);
 
 const CALM: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::from_millis(700);
 

@@ -134,6 +134,7 @@ const FOUND_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::Write as _;
 
     use super::*;
@@ -160,9 +161,9 @@ mod tests {
             "Exception in thread \"main\" java.lang.AssertionError: no",
         ];
         for log in uncaught {
-            assert!(matches!(last_finding(log), Some(Finding::UncaughtAssertion(_))), "{log}");
+            assert_matches!(last_finding(log), Some(Finding::UncaughtAssertion(_)), "{log}");
         }
-        assert!(matches!(last_finding("AssertionError [ERR_ASSERTION]: no"), Some(Finding::Assertion(_))));
+        assert_matches!(last_finding("AssertionError [ERR_ASSERTION]: no"), Some(Finding::Assertion(_)));
         assert_eq!(
             last_finding("panic: no\n\ngoroutine 1 [running]:"),
             Some(Finding::Panic("with `panic: no`".into()))

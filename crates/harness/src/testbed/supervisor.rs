@@ -472,5 +472,5 @@ const PROGRAM_RESTART_AFTER: Duration = Duration::from_secs(1);
 const NODE_RESTART_AFTER: Duration = Duration::from_secs(2);
 
 /// A plain node that ends more than `NODE_RESTARTS_MAX` times within this period fails the test.
-const NODE_RESTART_WINDOW: Duration = Duration::from_secs(60);
+const NODE_RESTART_WINDOW: Duration = Duration::from_mins(1);
 const NODE_RESTARTS_MAX: usize = 10;

@@ -64,4 +64,4 @@ const TASKS_PER_REQUEST: usize = 500;
 const CONCURRENT_WAITS: usize = 64;
 
 /// Long enough for reading the result, and short enough not to fill the cluster.
-const KEEP: Duration = Duration::from_secs(120);
+const KEEP: Duration = Duration::from_mins(2);

@@ -363,7 +363,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time limit for the recovery from a fault, and for the start and the shutdown of a tested program.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time that the nodes have for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -247,7 +247,7 @@ mod tests {
         let (starts, [old, new, other]) = (Starts(Mutex::default()), [1_000, 1_001, 1_002].map(Pid::from_raw));
         starts.note(old, Instant::now().checked_sub(2 * AGE_MAX).unwrap());
         // This start stays recent on a slow machine, too.
-        starts.note(new, Instant::now() + Duration::from_secs(3_600));
+        starts.note(new, Instant::now() + Duration::from_hours(1));
         let found = [old, new, other].map(|session| starts.candidates(session, || Some(1_002)));
         assert_eq!(found, [None, Some(vec![new, other]), None]);
         assert_eq!(starts.candidates(new, || None), None);

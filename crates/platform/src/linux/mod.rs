@@ -311,7 +311,7 @@ impl System for Linux {
 /// Returns the text of a file of the kernel, which is empty if the file is missing or hidden.
 fn read(path: &str) -> String {
     // The names of processes, mounts and control groups are any bytes.
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+    String::from_utf8_lossy_owned(fs::read(path).unwrap_or_default())
 }
 
 /// Returns the first word after a name at the beginning of a line.

@@ -206,9 +206,7 @@ fn candidates(command: &LaunchCommand) -> Vec<PathBuf> {
     }
     let path = command.variables.get(OsStr::new("PATH")).map_or(OsStr::new(USUAL_PATH), |path| path);
     let folders = env::split_paths(path).filter(|_| !command.program.is_empty());
-    folders
-        .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { &folder }.join(&command.program))
-        .collect()
+    folders.map(|folder| if folder.is_empty() { Path::new(".") } else { &folder }.join(&command.program)).collect()
 }
 
 /// Returns true if this process has a handler for a signal.

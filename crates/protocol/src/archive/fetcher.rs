@@ -224,7 +224,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The shortest and the longest pause before a file is asked for again.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(120);
+const PAUSE_MAX: Duration = Duration::from_mins(2);
 
 /// The number of silent nodes that are remembered.
 const SILENT_MAX: usize = 16;

@@ -87,7 +87,7 @@ impl Handover {
 }
 
 /// The time for which all files stay, because the node may become a voter again.
-const GRACE: Duration = Duration::from_secs(60);
+const GRACE: Duration = Duration::from_mins(1);
 
 /// The time after which the next file is offered without a confirmation. The master may be repairing its copy.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);

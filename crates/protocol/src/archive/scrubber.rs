@@ -50,7 +50,7 @@ impl Scrubber {
 /// The time from the start of a node to its first pass.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(10);
 
-const BETWEEN_PASSES: Duration = Duration::from_secs(6 * 3600);
+const BETWEEN_PASSES: Duration = Duration::from_hours(6);
 const BETWEEN_FILES: Duration = Duration::from_millis(50);
 
 /// The greatest rate at which files are read.

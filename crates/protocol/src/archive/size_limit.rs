@@ -48,4 +48,4 @@ impl SizeLimit {
 pub(super) const MARGIN_SHARE: u64 = 8;
 
 /// A smaller budget counts after one to two of these periods.
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);

@@ -260,7 +260,7 @@ const GRACE: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), PAUSE_MAX);
 
 /// Maximum pause between two retries.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(super) const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// Time after which `Ledger::sole_outputs` counts an output without a partner, even if no retry has failed yet.
 pub(super) const SOLE_AFTER: Duration = Duration::from_secs(10);

@@ -361,4 +361,4 @@ pub const BATCH: usize = 100;
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time after which a store counts as not shared. NFS may hide a new file from other machines for so long.
-const UNSHARED_AFTER: Duration = Duration::from_secs(60);
+const UNSHARED_AFTER: Duration = Duration::from_mins(1);

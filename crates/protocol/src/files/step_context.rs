@@ -234,4 +234,4 @@ impl StepContext<'_> {
 pub(super) const VOTERS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Time after a hand-over in which the node expects to be stopped.
-const LEAVES_WITHIN: Duration = Duration::from_secs(600);
+const LEAVES_WITHIN: Duration = Duration::from_mins(10);

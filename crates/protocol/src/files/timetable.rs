@@ -141,4 +141,4 @@ const ERASURE_PAUSE: Duration = Duration::from_secs(5);
 const STORE_PAUSE: Duration = Duration::from_secs(15);
 
 /// Maximum time that is added to `PAUSE` between two searches for expired logs.
-const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+const EXPIRY_PAUSE_MAX: Duration = Duration::from_hours(1);

@@ -54,6 +54,7 @@ impl Founding {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -101,7 +102,7 @@ mod tests {
             effects
         };
         assert!(answer(None).is_empty());
-        assert!(matches!(answer(Some(2))[..], [Effect::Fatal(_)]));
-        assert!(matches!(answer(Some(3))[..], [Effect::Promise(_), Effect::Send(..)]));
+        assert_matches!(answer(Some(2))[..], [Effect::Fatal(_)]);
+        assert_matches!(answer(Some(3))[..], [Effect::Promise(_), Effect::Send(..)]);
     }
 }

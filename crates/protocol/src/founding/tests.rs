@@ -1,5 +1,6 @@
 //! Tests of single rules for the creation of a cluster.
 
+use std::assert_matches;
 use std::collections::{BTreeSet, VecDeque};
 
 use super::*;
@@ -350,7 +351,7 @@ fn one_node_behind_two_addresses_stops_the_founder() {
     }
     let mut effects = Vec::new();
     founder.tick(Nanos(2), false, &mut effects);
-    assert!(matches!(&effects[0], Effect::Fatal(words) if words.contains("twice")), "{effects:?}");
+    assert_matches!(&effects[0], Effect::Fatal(words) if words.contains("twice"), "{effects:?}");
 }
 
 #[test]
@@ -404,7 +405,7 @@ fn two_nodes_that_each_take_the_other_for_the_first_are_told() {
     let mut answers = Vec::new();
     other.message(Nanos(2), NodeId(1), question.clone(), &mut answers);
     one.message(Nanos(3), NodeId(2), sent(&answers)[0].1.clone(), &mut effects);
-    assert!(matches!(effects.last(), Some(Effect::Fatal(why)) if why.contains("host2:7400,host1:7400")), "{effects:?}");
+    assert_matches!(effects.last(), Some(Effect::Fatal(why)) if why.contains("host2:7400,host1:7400"), "{effects:?}");
 }
 
 #[test]
@@ -522,7 +523,7 @@ fn a_genesis_whose_founder_is_gone_waits_for_another_node_at_its_address() {
     nodes[2].message(Nanos(4), NodeId(9), Message::Found { name, list, voters, ballot }, &mut Vec::new());
     let mut effects = Vec::new();
     nodes[1].found_without(Nanos(5), &BTreeSet::from([0]), &mut effects);
-    assert!(matches!(&effects[..], [Effect::Note(_)]), "it holds a genesis and founds none: {effects:?}");
+    assert_matches!(&effects[..], [Effect::Note(_)], "it holds a genesis and founds none: {effects:?}");
     assert_eq!(nodes[1].waits_for(), Some(BootstrapWait::Majority { founder: Some("host1:7400".into()) }));
 
     nodes[0] = founding(11, 3);

@@ -82,7 +82,7 @@ mod tests {
             let look = |index| state.query(&Query::Shards(ShardQuery::Set { set: id(index), known: None }));
             (0..singletons).map(|index| look(index).try_into().unwrap()).collect()
         };
-        let register = Command::Register { ttl: Duration::from_secs(60) };
+        let register = Command::Register { ttl: Duration::from_mins(1) };
         let sessions: Vec<SessionId> = (0..nodes)
             .map(|_| match state.apply(ClusterTime(0), &register, &mut Vec::new()) {
                 tenure_state::Answer::Registered(session) => session,

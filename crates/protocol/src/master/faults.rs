@@ -380,4 +380,4 @@ const NAME_MAX: usize = 100;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The time without a failure after which a place is not failing, and the longest delay between two probes.
-const FAULT_TIMEOUT: Duration = Duration::from_secs(300);
+const FAULT_TIMEOUT: Duration = Duration::from_mins(5);

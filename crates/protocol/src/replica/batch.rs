@@ -296,6 +296,8 @@ pub const WAITING_MAX: usize = 8 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::types::{ClaimId, Fence, Revision, Seq, SessionId};
     use tenure_state::{
@@ -365,7 +367,7 @@ mod tests {
     #[test]
     fn what_is_too_large_is_refused_before_it_waits() {
         let mut batch = CommandBatch::default();
-        assert!(matches!(batch.push(put(wire::MAX_COMMAND), None), Err(NotAdded::TooNew(_))));
+        assert_matches!(batch.push(put(wire::MAX_COMMAND), None), Err(NotAdded::TooNew(_)));
         while batch.push(put(1024 * 1024), None).is_ok() {}
         assert_eq!(batch.push(put(1024 * 1024), None), Err(NotAdded::Full));
     }

@@ -177,9 +177,9 @@ mod tests {
     #[test]
     fn a_new_master_times_the_attempts_that_run_already() {
         let mut bench = Bench { state: State::default(), master: TaskTimes::default() };
-        bench.apply(1, &Command::Register { ttl: Duration::from_secs(3600) });
+        bench.apply(1, &Command::Register { ttl: Duration::from_hours(1) });
         let offer = Offer { slots: 1, kinds: ["echo".to_owned()].into(), ..Offer::default() };
-        let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_secs(3600));
+        let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_hours(1));
         bench.apply(1, &Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
         let worker = bench.state.master_view(crate::types::Epoch(1)).nodes[0].session;
         let operation = Operation::Submit(vec![TaskSpec::new("echo", "x")]);

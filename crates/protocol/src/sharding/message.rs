@@ -318,7 +318,7 @@ pub const MESSAGE_MAX: usize = 1024 * 1024;
 
 /// The time for which a message without a caller waits for an actor that makes no progress. Behind a backlog that is
 /// being handled, it waits without a limit.
-pub const CAST_TIMEOUT: Duration = Duration::from_secs(60);
+pub const CAST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The memory that a message takes beside its body, in bytes.
 pub(super) const OVERHEAD: usize = 256;

@@ -184,7 +184,7 @@ pub const LENT_MAX: u32 = 16_384;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 
 /// The time after which waiting resource holders are stalled.
-const STALL_AFTER: Duration = Duration::from_secs(300);
+const STALL_AFTER: Duration = Duration::from_mins(5);
 
 /// The number of delays after which a parent is overdue although deeper tasks keep using the idle slot.
 const BUSY_DELAYS: u32 = 60;

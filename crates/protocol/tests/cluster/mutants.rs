@@ -123,7 +123,7 @@ fn every_deliberate_bug_of_a_rare_order_is_found() {
 fn every_deliberate_bug_of_an_old_snapshot_is_found() {
     // An empty state has the first version.
     let (mut old, mut changes) = (tenure_state::State::default(), Vec::new());
-    old.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(600) }, &mut changes);
+    old.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_mins(10) }, &mut changes);
     let (session, operation) = (old.revision().into(), Operation::Submit(vec![TaskSpec::new("quick", "input")]));
     old.apply(
         ClusterTime(2),

@@ -1,5 +1,6 @@
 //! Tests of the client. The name of each test states one rule.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -160,7 +161,7 @@ fn place(seen: &Seen) -> (SessionId, Seq, Seq) {
 fn the_session_is_opened_with_the_first_write_and_not_before() {
     let mut bench = Bench::new(true);
     bench.read(1, Query::Summary);
-    assert!(matches!(bench.only().body, RequestBody::Read { .. }));
+    assert_matches!(bench.only().body, RequestBody::Read { .. });
     bench.write(2);
     bench.write(3);
     let register = bench.only();
@@ -472,7 +473,7 @@ fn what_no_message_carries_is_refused_before_it_is_sent() {
     let is_refused = |bench: &mut Bench, work| {
         bench.step(Input::Call { call: 2, work, timeout: SECOND });
         let result = bench.completed().remove(0);
-        assert!(matches!(result, (2, Ok(Answer::Refused(Refused::TooLarge { .. })))), "{result:?}");
+        assert_matches!(result, (2, Ok(Answer::Refused(Refused::TooLarge { .. }))));
         assert_eq!(bench.sent(), []);
     };
     let long = "x".repeat(3 << 20);
@@ -491,7 +492,7 @@ fn a_session_that_is_opened_without_a_limit_of_time_lives() {
     let opening = bench.only();
     bench.answer(opening.number, Ok(Answer::Registered(SessionId(8))));
     let news = bench.news();
-    assert!(matches!(news[..], [Event::Kept { until, .. }] if until > bench.now), "{news:?}");
+    assert_matches!(news[..], [Event::Kept { until, .. }] if until > bench.now);
 }
 
 #[test]
@@ -540,7 +541,7 @@ fn closing_waits_for_the_writes_under_way_and_ends_the_session() {
     assert_eq!(bench.sent(), []);
     bench.answer(write.number, Ok(ANSWER));
     let close = bench.only();
-    assert!(matches!(close.body, RequestBody::Write { operation: Operation::Close, .. }));
+    assert_matches!(close.body, RequestBody::Write { operation: Operation::Close, .. });
     assert_eq!(place(&close), (SessionId(7), Seq(3), Seq(3)));
     assert_eq!(bench.client.next_deadline(), Nanos::NEVER);
 }
@@ -585,8 +586,9 @@ fn a_refusal_that_comes_twice_does_not_speak_of_the_next_try() {
     bench.step(Input::Response(refusal));
     bench.after(SECOND);
     let completed = bench.completed();
-    assert!(
-        matches!(completed[..], [(2, Err(CallError::Deadline { maybe_applied: true, .. }))]),
+    assert_matches!(
+        completed[..],
+        [(2, Err(CallError::Deadline { maybe_applied: true, .. }))],
         "the second try is still in doubt: {completed:?}"
     );
 }

@@ -1,5 +1,6 @@
 //! Tests of the worker. The name of each test states one rule.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -168,7 +169,7 @@ fn a_master_that_says_here_hears_hello_at_once() {
     let mut bench = Bench::new(2);
     bench.step(Input::LinkUp { node: MASTER });
     bench.hear(MASTER, ToWorker::Here { epoch: Epoch(1) });
-    assert!(matches!(bench.said()[..], [ToMaster::Hello { epoch: Epoch(1), .. }]));
+    assert_matches!(bench.said()[..], [ToMaster::Hello { epoch: Epoch(1), .. }]);
 }
 
 #[test]
@@ -177,10 +178,10 @@ fn hello_is_repeated_until_it_is_answered_and_then_the_session_is_renewed() {
     bench.step(Input::LinkUp { node: MASTER });
     bench.hear(MASTER, ToWorker::Here { epoch: Epoch(1) });
     bench.after(LAN.renewal);
-    assert!(matches!(bench.said()[..], [ToMaster::Hello { .. }, ToMaster::Hello { .. }]));
+    assert_matches!(bench.said()[..], [ToMaster::Hello { .. }, ToMaster::Hello { .. }]);
     bench.greet(1);
     bench.after(LAN.renewal);
-    assert!(matches!(bench.said()[..], [ToMaster::Renew { session: SESSION, .. }]));
+    assert_matches!(bench.said()[..], [ToMaster::Renew { session: SESSION, .. }]);
 }
 
 #[test]
@@ -412,10 +413,7 @@ fn an_attempt_that_runs_too_long_is_stopped_and_reported_as_failed() {
     assert!(bench.said().iter().all(|message| matches!(message, ToMaster::Renew { .. })), "its handler still runs");
     bench.finish(9, done());
     let reported = bench.said();
-    assert!(
-        matches!(reported[..], [ToMaster::Finish { outcome: Outcome::Failed { retry: true, .. }, .. }]),
-        "{reported:?}"
-    );
+    assert_matches!(reported[..], [ToMaster::Finish { outcome: Outcome::Failed { retry: true, .. }, .. }]);
     bench.finish(9, done());
     assert_eq!(bench.said(), [], "one attempt has one result");
 }
@@ -690,11 +688,11 @@ fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
     bench.greet(1);
     for _ in 0..2 {
         bench.after(LAN.renewal);
-        assert!(matches!(&bench.said()[..], [ToMaster::Hello { offer, .. }] if offer.slots == 3));
+        assert_matches!(&bench.said()[..], [ToMaster::Hello { offer, .. }] if offer.slots == 3);
     }
     bench.greet(1);
     bench.after(LAN.renewal);
-    assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
+    assert_matches!(bench.said()[..], [ToMaster::Renew { .. }]);
 }
 
 /// Returns a worker whose session has just lapsed. Attempt 1 was stopped, and attempt 2 survives for [`OUTAGE`].
@@ -710,7 +708,7 @@ fn in_outage() -> Bench {
     bench
 }
 
-const OUTAGE: Duration = Duration::from_secs(60);
+const OUTAGE: Duration = Duration::from_mins(1);
 
 #[test]
 fn a_survivor_stops_when_its_time_has_passed() {
@@ -752,7 +750,7 @@ fn renewals_follow_the_time_to_live_of_the_last_welcome() {
     }
     bench.greet(1);
     bench.after(LAN.renewal);
-    assert!(matches!(bench.said()[..], [ToMaster::Renew { .. }]));
+    assert_matches!(bench.said()[..], [ToMaster::Renew { .. }]);
 }
 
 #[test]

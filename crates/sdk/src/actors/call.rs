@@ -274,11 +274,11 @@ fn check_size(body: Bytes) -> Result<Bytes, Error> {
 }
 
 /// The default retention of an idempotency key, and the longest retention of a reply to a call without a key.
-const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
+const DEFAULT_KEEP: Duration = Duration::from_hours(1);
 
 /// The time for which a client tries to withdraw a call.
 #[cfg(feature = "ractor-0-16")]
-const WITHDRAWAL_MAX: Duration = Duration::from_secs(60);
+const WITHDRAWAL_MAX: Duration = Duration::from_mins(1);
 
 /// The first and the longest pause between two tries.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));

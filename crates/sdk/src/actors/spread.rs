@@ -63,4 +63,4 @@ async fn yield_one(client: &Client, node: &str, singletons: &[Offered]) -> Resul
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval after so many moves that they seem to be in vain.
-const LONG_PAUSE: Duration = Duration::from_secs(600);
+const LONG_PAUSE: Duration = Duration::from_mins(10);

@@ -77,6 +77,7 @@ fn too_low(needed: Version) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
@@ -141,6 +142,6 @@ mod tests {
     #[tokio::test]
     async fn a_cluster_that_does_not_respond_has_no_version() {
         let version = connect(None).1.version().await;
-        assert!(matches!(version, Err(Error::NoQuorum { .. })), "{version:?}");
+        assert_matches!(version, Err(Error::NoQuorum { .. }));
     }
 }

@@ -324,7 +324,7 @@ pub fn written(answer: Answer) -> Result<Revision, Error> {
 
 /// The time limit of a request that must be retried until its result is known. It is longer than a session lives
 /// without renewal, and the claim ends with its session.
-const UNTIL_KNOWN: Duration = Duration::from_secs(24 * 3600);
+const UNTIL_KNOWN: Duration = Duration::from_hours(24);
 
 /// Pause before a refused release is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -443,7 +443,7 @@ mod tests {
             let validity = watch::Sender::new(Validity::Until(Nanos::NEVER));
             let deaf = Arc::new(Deaf { validity, is_busy: false, ended: Mutex::default() });
             let client = Client::new(deaf.clone(), Profile::DEV);
-            let span = Duration::from_secs(600);
+            let span = Duration::from_mins(10);
             let (closed, dropped) = (client.session(span).await.unwrap(), client.session(span).await.unwrap());
             let _shared = client.shared_session(span).await.unwrap();
             deaf.validity.send_replace(Validity::Ended(why));

@@ -240,6 +240,8 @@ wrappable!(EffectError);
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -268,7 +270,7 @@ mod tests {
         assert_eq!(effects.add("", 1).unwrap_err(), EffectError::Name { len: 0, limit: 512 });
         assert_eq!(effects.put("k".repeat(513), "1").unwrap_err(), EffectError::Name { len: 513, limit: 512 });
         let refused = effects.put("b", vec![0; MAX_VALUE]).unwrap_err();
-        assert!(matches!(refused, EffectError::TooLarge { limit: MAX_VALUE, .. }));
+        assert_matches!(refused, EffectError::TooLarge { limit: MAX_VALUE, .. });
         assert!(!TaskError::from(refused).is_retryable());
         for _ in 1..MAX_EFFECTS {
             effects.add("n", 1).unwrap();

@@ -12,7 +12,7 @@ pub(crate) fn reworded(stored: &str) -> String {
     // Returns the new wording if `stored` matches `old`, with the text in the place of `{}` carried over.
     let replacement = |(old, new): &(&str, &str)| {
         let Some((head, tail)) = old.split_once("{}") else { return (stored == *old).then(|| (*new).to_owned()) };
-        Some(new.replace("{}", stored.strip_prefix(head)?.strip_suffix(tail)?))
+        Some(new.replace("{}", stored.strip_circumfix(head, tail)?))
     };
     let replaced = WORDINGS.iter().find_map(replacement);
     abridged(replaced.as_deref().unwrap_or(stored), MAX_REFUSAL).into_owned()

@@ -32,7 +32,7 @@ impl Tries {
 
 const RETRIES: u32 = 3;
 const BACKOFF: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+const BACKOFF_MAX: Duration = Duration::from_hours(1);
 
 #[cfg(test)]
 mod tests {

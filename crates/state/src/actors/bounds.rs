@@ -23,7 +23,7 @@ pub const MAX_ACTOR_STEPS: usize = 4_096;
 /// The greatest number of timers of one actor.
 pub const MAX_TIMERS: usize = 1_024;
 /// The longest delay of a timer.
-pub const MAX_TIMER_DELAY: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+pub const MAX_TIMER_DELAY: Duration = Duration::from_hours(100 * 366 * 24);
 /// The default number of failures after which a one-way message, for whose reply no caller waits, becomes a dead
 /// letter.
 pub const MAX_TRIES: u32 = 5;

@@ -118,6 +118,8 @@ const METHOD_BYTES: u64 = 70;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::digest::fingerprint;
 
@@ -141,7 +143,7 @@ mod tests {
             });
             let (one, two) = (format!(r#"{{ "put" : {value} }}"#), format!(r#"{{"put":{value},"b":{leaf}}}"#));
             assert_eq!((method_in(one.as_bytes()), method_in(two.as_bytes())), (Some("put"), None), "{value}");
-            assert!(matches!(method_in(&two.as_bytes()[..draw(4, two.len() as u64)]), None | Some("put")), "{two}");
+            assert_matches!(method_in(&two.as_bytes()[..draw(4, two.len() as u64)]), None | Some("put"), "{two}");
         }
     }
 }

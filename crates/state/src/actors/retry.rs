@@ -30,7 +30,7 @@ impl ActorRetry {
     /// Tries every message this many times, and at least once. The pauses double from 100 ms up to a minute.
     #[must_use]
     pub const fn tries(tries: u32) -> Self {
-        let (first_pause, longest_pause) = (Duration::from_millis(100), Duration::from_secs(60));
+        let (first_pause, longest_pause) = (Duration::from_millis(100), Duration::from_mins(1));
         Self { tries, first_pause, longest_pause, retries_calls: true }
     }
 
@@ -75,7 +75,7 @@ impl ActorRetry {
 
 /// Each try is a commit, so a policy without pauses must not fill the log.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+const PAUSE_MAX: Duration = Duration::from_hours(24);
 
 #[cfg(test)]
 mod tests {

@@ -181,11 +181,11 @@ impl Row for FailedStart {
 }
 
 /// The time for which a failed start is shown. Hosts report it again at least twice as often.
-pub const FAILED_START_KEEP: Duration = Duration::from_secs(60);
+pub const FAILED_START_KEEP: Duration = Duration::from_mins(1);
 
 /// The time after which a holdover, a turn that continues on its former host, is shown as stuck. This can happen
 /// although turns have a time limit, because that limit cannot end a turn that blocks its thread.
-const HOLDOVER_MAX: Duration = Duration::from_secs(60);
+const HOLDOVER_MAX: Duration = Duration::from_mins(1);
 
 /// The number of the oldest ready mailboxes that are checked in each shard. One would not be enough, because a few of
 /// them may be old only because their turns are long.

@@ -83,7 +83,7 @@ impl Profile {
             return Err("heartbeat and renewal must be longer than zero".into());
         }
         let longest = heartbeat.max(promise).max(election_timeout).max(session).max(renewal);
-        if longest > Duration::from_secs(24 * 3600) {
+        if longest > Duration::from_hours(24) {
             return Err(format!("a duration in a profile may be a day at most, not {longest:?}"));
         }
         if heartbeat * 2 > promise || promise > election_timeout {

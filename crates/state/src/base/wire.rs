@@ -154,6 +154,8 @@ pub const MAX_TREE_COMMAND: usize = 12 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -196,8 +198,8 @@ mod tests {
     fn a_hostile_length_is_refused_without_allocating() {
         let mut bytes = vec![FORMAT, 253];
         bytes.extend_from_slice(&(1u64 << 40).to_le_bytes());
-        assert!(matches!(decode::<bytes::Bytes>(&bytes, 100), Err(WireError::Malformed(_))));
-        assert!(matches!(decode::<String>(&bytes, 100), Err(WireError::Malformed(_))));
+        assert_matches!(decode::<bytes::Bytes>(&bytes, 100), Err(WireError::Malformed(_)));
+        assert_matches!(decode::<String>(&bytes, 100), Err(WireError::Malformed(_)));
     }
 
     #[test]
@@ -209,13 +211,13 @@ mod tests {
 
     #[test]
     fn the_limit_holds_both_ways() {
-        assert!(matches!(encode(&bytes::Bytes::from(vec![0; 100]), 50), Err(WireError::TooLong { .. })));
-        assert!(matches!(decode::<u64>(&[0; 51], 50), Err(WireError::TooLong { .. })));
+        assert_matches!(encode(&bytes::Bytes::from(vec![0; 100]), 50), Err(WireError::TooLong { .. }));
+        assert_matches!(decode::<u64>(&[0; 51], 50), Err(WireError::TooLong { .. }));
     }
 
     #[test]
     fn another_format_is_refused() {
         assert_eq!(decode::<u64>(&[9, 1], 50), Err(WireError::Format(9)));
-        assert!(matches!(decode::<u64>(&[], 50), Err(WireError::Malformed(_))));
+        assert_matches!(decode::<u64>(&[], 50), Err(WireError::Malformed(_)));
     }
 }

@@ -117,7 +117,7 @@ pub const MAX_AFTER: usize = 1_000;
 /// The greatest number of limits that a task can name.
 pub const MAX_TASK_LIMITS: usize = 16;
 /// The longest time for which a task's record can be kept after the task has ended.
-pub const MAX_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const MAX_KEEP: Duration = Duration::from_hours(30 * 24);
 /// The shortest time for which a task's record is kept after the task has ended, even if the submitter asked for less.
 ///
 /// In this time, clients that wait for the task see its end, and a worker that missed the acknowledgement of its result
@@ -125,10 +125,10 @@ pub const MAX_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 pub const MIN_KEEP: Duration = Duration::from_secs(10);
 
 /// The time for which a finished task is stored, unless its submitter has chosen one.
-pub const STANDARD_KEEP: Duration = Duration::from_secs(3600);
+pub const STANDARD_KEEP: Duration = Duration::from_hours(1);
 
 /// The default time for which a dead task is stored, as long as there is space. It covers a long weekend.
-pub const DEAD_KEEP: Duration = Duration::from_secs(4 * 24 * 3600);
+pub const DEAD_KEEP: Duration = Duration::from_hours(4 * 24);
 /// The greatest number of keys that one session can own, and the greatest number of claims.
 pub const MAX_OWNED: usize = 4_096;
 /// The greatest total length of the names of all keys that one session owns, in bytes. They are reported together when
@@ -187,7 +187,7 @@ pub const MAX_TEXT: usize = 4_096;
 /// The greatest length of a string in a line of a task's history, in bytes. Longer messages are truncated.
 pub const MAX_LINE: usize = 256;
 /// The limit up to which the wait between two attempts doubles.
-pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_hours(1);
 /// Memory of an unpacked task record in addition to its content, in bytes. It includes the master's copy of the task.
 pub(super) const TASK_BYTES: u64 = 1024;
 /// Memory of the packed record of a waiting task in addition to its encoding, in bytes. It includes its place in a
@@ -262,7 +262,7 @@ pub const PRIORITIES_MAX: usize = 16;
 pub const NO_ROOM_FOR_RESULT: &str = "the cluster is full: there is no room for the result";
 
 /// The longest life of a session without a renewal.
-pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_TTL: Duration = Duration::from_hours(24);
 /// The longest time limit of an attempt, and the longest pause that a client can choose.
 pub(super) const MAX_SPAN: Duration = MAX_KEEP;
 

@@ -330,7 +330,7 @@ fn floor_fingerprint(scope: Option<&str>, floor: Revision) -> u64 {
 }
 
 /// The time for which the idempotency key of a write is stored.
-pub const IDEMPOTENCY_RETENTION: Duration = Duration::from_secs(600);
+pub const IDEMPOTENCY_RETENTION: Duration = Duration::from_mins(10);
 
 /// The greatest total size of the idempotency keys of writes and their answers, in bytes: about 100,000 keys.
 pub const MAX_IDEMPOTENCY_BYTES: u64 = 32 * 1024 * 1024;

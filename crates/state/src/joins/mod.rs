@@ -455,31 +455,31 @@ impl Joins {
 
 /// The longest time for which a join token is valid. It is shorter than the time after which a certificate is renewed.
 /// So a worker that repeats its request gets a certificate that it can use.
-pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
+pub const TOKEN_TTL_MAX: Duration = Duration::from_hours(12);
 
 /// The shortest time for which a join token is valid.
 pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// The time for which a worker may be away. After that, it needs another token.
-const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+const WORKER_KEEP: Duration = Duration::from_hours(30 * 24);
 
 /// The same time for a transient worker. Gossip lists a dead worker for as long.
-const TRANSIENT_KEEP: Duration = Duration::from_secs(3600);
+const TRANSIENT_KEEP: Duration = Duration::from_hours(1);
 
 /// The time after which a worker does not count as short-lived: half a working day.
-const LONG_SERVICE: Duration = Duration::from_secs(4 * 3600);
+const LONG_SERVICE: Duration = Duration::from_hours(4);
 
 /// The time by which the record of such a worker outlasts the records of short-lived workers: a long weekend.
-const EXTENSION: Duration = Duration::from_secs(4 * 24 * 3600);
+const EXTENSION: Duration = Duration::from_hours(4 * 24);
 
 /// The time that a worker may need to open a session after it has joined, or to restart.
-const START_TIME: Duration = Duration::from_secs(600);
+const START_TIME: Duration = Duration::from_mins(10);
 
 /// The time for which a removed worker is remembered, several times as long as a certificate is valid.
-const REMOVED_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+const REMOVED_KEEP: Duration = Duration::from_hours(7 * 24);
 
 /// The same time if the list is full. It lets the links of the worker close, and the worker learn of its removal.
-const REMOVED_KEEP_MIN: Duration = Duration::from_secs(600);
+const REMOVED_KEEP_MIN: Duration = Duration::from_mins(10);
 
 impl Joins {
     /// Computes hash, list and index again from the records, and compares them.

@@ -4,7 +4,7 @@ use super::*;
 use crate::version::Version;
 use crate::{Calendar, bounds};
 
-const TTL: Duration = Duration::from_secs(600);
+const TTL: Duration = Duration::from_mins(10);
 
 #[test]
 fn tokens_are_bounded() {
@@ -63,7 +63,7 @@ fn admit_numbered(joins: &mut Joins, number: u64, time: ClusterTime) {
 
 #[test]
 fn a_worker_that_has_served_a_day_outlasts_a_weekend_of_short_lived_ones() {
-    let (mut joins, mut time) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
+    let (mut joins, mut time) = (Joins::default(), ClusterTime(0) + Duration::from_hours(8));
     admit_numbered(&mut joins, 1, ClusterTime(0));
     joins.note_absence(NodeId(1), time, Rules::of(Version::NEWEST));
     for number in 2..8_000 {
@@ -78,7 +78,7 @@ fn a_worker_that_has_served_a_day_outlasts_a_weekend_of_short_lived_ones() {
 
 #[test]
 fn a_worker_that_has_just_joined_does_not_give_way_to_the_next_one() {
-    let (mut joins, evening) = (Joins::default(), ClusterTime(0) + Duration::from_secs(8 * 3600));
+    let (mut joins, evening) = (Joins::default(), ClusterTime(0) + Duration::from_hours(8));
     let most = bounds::MAX_WORKERS as u64;
     (1..=most).for_each(|number| admit_numbered(&mut joins, number, ClusterTime(0)));
     (1..=most).for_each(|number| joins.note_absence(NodeId(number), evening, Rules::of(Version::NEWEST)));
@@ -94,6 +94,6 @@ fn a_forgotten_worker_is_a_loss_for_the_links_and_a_new_one_is_not() {
     let before = joins.list().clone();
     admit_numbered(&mut joins, 2, ClusterTime(0));
     assert!(!joins.list().has_losses_since(&before));
-    while joins.forget_one(ClusterTime(0) + Duration::from_secs(31 * 24 * 3600)) {}
+    while joins.forget_one(ClusterTime(0) + Duration::from_hours(31 * 24)) {}
     assert!(joins.list().has_losses_since(&before));
 }

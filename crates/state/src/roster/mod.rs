@@ -156,6 +156,8 @@ pub const MAX_EXCLUDED: usize = 1024;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn nodes(list: &[u64]) -> BTreeSet<NodeId> {
@@ -243,7 +245,7 @@ mod tests {
         let mut roster = roster(&[1, 2]);
         apply(&mut roster, RosterChange::Remove(NodeId(1)));
         for change in [RosterChange::Demote(NodeId(2)), RosterChange::Remove(NodeId(2))] {
-            assert!(matches!(roster.change(change), Err(Refused::Invalid(_))));
+            assert_matches!(roster.change(change), Err(Refused::Invalid(_)));
         }
     }
 
@@ -262,7 +264,7 @@ mod tests {
             let _ = roster.change(RosterChange::Demote(NodeId(node)));
         }
         let more = roster.change(RosterChange::Remove(NodeId(4_000)));
-        assert!(matches!(more, Err(Refused::Quota(_))), "nobody is left to be forgotten: {more:?}");
+        assert_matches!(more, Err(Refused::Quota(_)), "nobody is left to be forgotten: {more:?}");
         assert_eq!(roster.removed, nodes(&[3]));
     }
 
@@ -271,7 +273,7 @@ mod tests {
         let mut roster = roster(&[1, 2, 3, 4, 5]);
         apply(&mut roster, RosterChange::Promote(NodeId(6)));
         apply(&mut roster, RosterChange::Promote(NodeId(7)));
-        assert!(matches!(roster.change(RosterChange::Promote(NodeId(8))), Err(Refused::Invalid(_))));
+        assert_matches!(roster.change(RosterChange::Promote(NodeId(8))), Err(Refused::Invalid(_)));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests with sizes and numbers at and around the limits. After every command, the state must fit into a snapshot, and
 //! the answers into messages.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,7 +54,7 @@ fn an_import_cannot_multiply_its_size_by_deep_paths() {
     let deep = |top: usize| format!("{top}{}", "/a".repeat(2_000));
     assert_eq!(check_operation(&import((0..100).map(|leaf| format!("{}/{leaf}", deep(0))))), Ok(()));
     let refused = check_operation(&import((0..100).map(deep))).unwrap_err();
-    assert!(matches!(refused, Refused::TooLarge { limit, .. } if bounds::unit_of(limit).contains("paths above")));
+    assert_matches!(refused, Refused::TooLarge { limit, .. } if bounds::unit_of(limit).contains("paths above"));
 }
 
 #[test]

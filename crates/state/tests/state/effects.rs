@@ -1,5 +1,7 @@
 //! Tests of the effects that tasks write together with their results.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::types::{Fence, TaskId};
 
@@ -75,7 +77,7 @@ fn only_the_attempt_whose_result_is_recorded_writes() {
     let (mut world, task, first) = granted();
     world.release(task, first, ReleaseCause::NotHeld);
     let late = || effects(vec![add("n", 1), set("who", "first")]);
-    assert!(matches!(world.finish(task, first, late()), Answer::Refused(Refused::Conflict { .. })));
+    assert_matches!(world.finish(task, first, late()), Answer::Refused(Refused::Conflict { .. }));
     let second = world.assign(task, 2);
     world.finish(task, first, late());
     assert_eq!(world.finish(task, second, effects(vec![add("n", 1), set("who", "second")])), Answer::Ok);
@@ -87,7 +89,7 @@ fn only_the_attempt_whose_result_is_recorded_writes() {
 #[test]
 fn an_effect_that_is_refused_fails_its_attempt_for_good_and_none_is_done() {
     let session = |world: &mut World| {
-        let owner = world.register(Duration::from_secs(60));
+        let owner = world.register(Duration::from_mins(1));
         world.client(Operation::Put(Put { owner: Some(owner), ..Put::new("owned", "1") }));
     };
     let cases = [

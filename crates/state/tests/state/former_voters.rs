@@ -11,7 +11,7 @@ use tenure_state::{Answer, Command, ImageRestorer, MasterCommand, Operation, Ros
 /// Changes the roster as a client would.
 fn change(state: &mut State, change: RosterChange) -> Answer {
     let mut apply = |command| state.apply(ClusterTime(1), &command, &mut Vec::new());
-    let Answer::Registered(session) = apply(Command::Register { ttl: Duration::from_secs(60) }) else {
+    let Answer::Registered(session) = apply(Command::Register { ttl: Duration::from_mins(1) }) else {
         panic!("no session")
     };
     apply(Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation: Operation::Roster(change) })

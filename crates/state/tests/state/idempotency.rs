@@ -1,5 +1,7 @@
 //! Tests of writes with an idempotency key.
 
+use std::assert_matches;
+
 use super::*;
 
 fn keyed(scope: &str, key: &str, since: Option<Revision>, write: IdempotentWrite) -> Operation {
@@ -23,7 +25,7 @@ fn a_repeated_write_gets_its_first_answer_and_changes_nothing() {
     let mut world = World::new();
     let first = keyed("", "k1", None, set("1", Expect::Any));
     let answer = world.client(first.clone());
-    assert!(matches!(answer, Answer::Created(_)), "{answer:?}");
+    assert_matches!(answer, Answer::Created(_));
     let newer = written(world.client(keyed("", "k2", None, set("2", Expect::Any))));
     assert_eq!(world.client(first), answer);
     written(world.client(put("a", "3", Expect::Revision(newer))));
@@ -55,12 +57,12 @@ fn a_copy_that_outlasts_its_key_is_refused_if_it_has_a_revision() {
     assert_eq!(written(world.client(plain.clone())), first);
     world.advance(Duration::from_millis(1));
     world.expire();
-    assert!(matches!(world.client(strict), Answer::Refused(Refused::Compacted { .. })));
+    assert_matches!(world.client(strict), Answer::Refused(Refused::Compacted { .. }));
     assert_restores(&world);
     assert!(written(world.client(plain)) > first);
     written(world.client(keyed("", "new", Some(world.state.revision()), set("3", Expect::Any))));
     let future = keyed("", "future", Some(Revision(u64::MAX)), set("4", Expect::Any));
-    assert!(matches!(world.client(future), Answer::Refused(Refused::Compacted { .. })));
+    assert_matches!(world.client(future), Answer::Refused(Refused::Compacted { .. }));
 }
 
 #[test]
@@ -80,10 +82,10 @@ fn a_flood_of_keys_displaces_only_those_of_its_own_scope() {
         // Without the checks of `World`, which would hash all answers again each time.
         let (operation, seq) = (keyed("l/", &number.to_string(), None, large.clone()), Seq(100 + number));
         let command = Command::Client { session: world.client, seq, first_incomplete: seq, operation };
-        assert!(matches!(world.state.apply(world.now, &command, &mut Vec::new()), Answer::Transacted(_)));
+        assert_matches!(world.state.apply(world.now, &command, &mut Vec::new()), Answer::Transacted(_));
     }
     world.replace_client();
-    assert!(matches!(world.client(loud), Answer::Refused(Refused::Compacted { .. })));
+    assert_matches!(world.client(loud), Answer::Refused(Refused::Compacted { .. }));
     assert_eq!(world.client(quiet), answer);
     written(world.client(keyed("q/", "another", before, set("3", Expect::Any))));
     assert_restores(&world);
@@ -92,7 +94,7 @@ fn a_flood_of_keys_displaces_only_those_of_its_own_scope() {
 #[test]
 fn a_repeated_claim_shows_its_present_state_and_only_a_waiting_claim_is_withdrawn() {
     let mut world = World::new();
-    let (right, session) = (RightId::new(RightKind::Lock, "x"), world.register(Duration::from_secs(60)));
+    let (right, session) = (RightId::new(RightKind::Lock, "x"), world.register(Duration::from_mins(1)));
     let claim = |key| {
         let claim = Claim { right: right.clone(), session, mode: Mode::Exclusive, value: Bytes::new(), wait: true };
         keyed("", key, None, IdempotentWrite::Right(RightOperation::Claim(claim)))
@@ -104,8 +106,8 @@ fn a_repeated_claim_shows_its_present_state_and_only_a_waiting_claim_is_withdraw
     let gone = Answer::Refused(Refused::NotHeld { current: Fence(0) });
     assert_eq!(world.client(claim("1")), gone);
     let withdraw = |claim| Operation::Withdraw { right: right.clone(), session, claim };
-    assert!(matches!(world.client(withdraw(second.claim)), Answer::Claim(ClaimState::Held(_))));
-    assert!(matches!(world.client(claim("2")), Answer::Claimed(it) if it.claim == second.claim && it.fence.is_some()));
+    assert_matches!(world.client(withdraw(second.claim)), Answer::Claim(ClaimState::Held(_)));
+    assert_matches!(world.client(claim("2")), Answer::Claimed(it) if it.claim == second.claim && it.fence.is_some());
     assert_eq!(world.client(withdraw(third.claim)), Answer::Claim(ClaimState::Gone));
     assert_eq!(world.client(claim("3")), gone);
 }
@@ -113,7 +115,7 @@ fn a_repeated_claim_shows_its_present_state_and_only_a_waiting_claim_is_withdraw
 #[test]
 fn a_restored_cluster_trusts_neither_an_old_revision_nor_an_old_fencing_token() {
     let mut world = World::new();
-    let (right, session) = (RightId::new(RightKind::Election, "controller"), world.register(Duration::from_secs(60)));
+    let (right, session) = (RightId::new(RightKind::Election, "controller"), world.register(Duration::from_mins(1)));
     let claim = Claim { right: right.clone(), session, mode: Mode::Exclusive, value: Bytes::new(), wait: false };
     let claimed = Claimed::try_from(world.client(Operation::Right(RightOperation::Claim(claim)))).unwrap();
     let (fence, since) = (claimed.fence.expect("it is free"), world.state.revision());
@@ -129,5 +131,5 @@ fn a_restored_cluster_trusts_neither_an_old_revision_nor_an_old_fencing_token() 
     assert!(world.state.is_held(&right, fence), "others wait until the holder has certainly stopped");
     assert!(!is_held(&mut world));
     let repeated = world.client(keyed("", "k", Some(since), set("1", Expect::Any)));
-    assert!(matches!(repeated, Answer::Refused(Refused::Compacted { .. })), "{repeated:?}");
+    assert_matches!(repeated, Answer::Refused(Refused::Compacted { .. }));
 }

@@ -1,5 +1,6 @@
 //! Tests of snapshot images: restoration of every kind of record, and refusal of invalid ones.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,14 +24,14 @@ fn full(large: &Bytes) -> State {
     world.client(Operation::Token(TokenOperation::Create(token)));
     world.client(Operation::SetDate(UnixTime(1_700_000_000_000)));
     let after = [world.submit(TaskSpec::new("resize", "z"))].into();
-    let (start, deadline) = (Some(When::In(Duration::from_secs(60))), Some(When::At(UnixTime(1_800_000_000_000))));
+    let (start, deadline) = (Some(When::In(Duration::from_mins(1))), Some(When::At(UnixTime(1_800_000_000_000))));
     let limits = TaskLimits { names: ["mailer".to_owned()].into(), one_per: Some("customer".into()) };
-    let rate = Rate { starts: 9, per: Duration::from_secs(60) };
+    let rate = Rate { starts: 9, per: Duration::from_mins(1) };
     let limit = Limit { at_once: Some(1), rate: Some(rate) };
     world.client(Operation::Limit(LimitOperation::Set { name: "mailer".into(), limit }));
     let plans = [(0, TaskPlan { start, deadline, after, any_end: true, limits: limits.clone() })].into();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("resize", "")], plans });
-    let timing = Timing::Every(Duration::from_secs(60));
+    let timing = Timing::Every(Duration::from_mins(1));
     let task = TaskSpec::new("resize", "");
     let schedule = Box::new(Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits });
     let set = ScheduleOperation::Set { name: "minutely".into(), schedule, next: UnixTime(1_700_000_060_000) };
@@ -147,7 +148,7 @@ impl World {
         }
         let right = RightId::new(RightKind::Once, "r");
         let settle = RightOperation::Settle { right, session, claim: runner, outcome: Bytes::from_static(b"done") };
-        assert!(matches!(self.client(Operation::Right(settle)), Answer::Written(_)));
+        assert_matches!(self.client(Operation::Right(settle)), Answer::Written(_));
         let add = Add { counter: "n".into(), by: -7, once: Some("mark".into()) };
         self.client(Operation::Counter(CounterOperation::Add(add)));
     }

@@ -1,8 +1,10 @@
 //! Tests of join tokens: each admits one worker, which can be removed and never votes.
 
+use std::assert_matches;
+
 use super::*;
 
-const TTL: Duration = Duration::from_secs(600);
+const TTL: Duration = Duration::from_mins(10);
 
 fn create(world: &mut World, token: u8) -> Answer {
     world.client(Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([token; 32]), ttl: TTL }))
@@ -72,7 +74,7 @@ fn a_worker_renews_its_certificate_until_it_was_away_for_a_month() {
     let mut world = World::with_worker();
     create(&mut world, 1);
     join(&mut world, 100, Some(1), 5);
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     for days in 1..=60 {
         world.advance(day);
         assert_eq!(join(&mut world, 100, None, days), joined(days));
@@ -104,7 +106,7 @@ fn a_removed_worker_loses_its_sessions_and_gets_no_new_ones() {
     assert_eq!(world.client(remove.clone()), Answer::Ok);
     assert_eq!(list(&world), (vec![], vec![100]));
     assert!(!world.state.has_session(world.worker) && !world.state.has_session(hosted));
-    assert!(matches!(world.state.task_state(task), Some(TaskState::Pending { .. })), "another worker gets the task");
+    assert_matches!(world.state.task_state(task), Some(TaskState::Pending { .. }), "another worker gets the task");
     assert!(refusal(world.open_raw(100, 1)).contains("has removed this worker"));
     for token in [None, Some(1)] {
         assert!(refusal(join(&mut world, 100, token, 9)).contains("has removed this worker"));

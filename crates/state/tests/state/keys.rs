@@ -1,5 +1,6 @@
 //! Tests of keys, values and transactions.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -55,7 +56,7 @@ fn page(world: &World, query: &Query) -> (Vec<String>, bool) {
     }
 }
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 #[test]
 fn a_key_has_the_revisions_of_its_making_and_of_its_last_write() {
@@ -118,12 +119,12 @@ fn keys_and_values_have_a_limit() {
     let mut world = World::new();
     let value = |len| Operation::Put(Put::new("a", vec![0; len]));
     written(world.client(value(MAX_VALUE)));
-    assert!(matches!(world.client(value(MAX_VALUE + 1)), Answer::Refused(Refused::TooLarge { .. })));
+    assert_matches!(world.client(value(MAX_VALUE + 1)), Answer::Refused(Refused::TooLarge { .. }));
     let longest = "k".repeat(bounds::MAX_KEY);
     written(world.client(put(&longest, "", Expect::Any)));
     let too_long = format!("{longest}k");
-    assert!(matches!(world.client(put(&too_long, "", Expect::Any)), Answer::Refused(Refused::TooLarge { .. })));
-    assert!(matches!(world.client(put("", "", Expect::Any)), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.client(put(&too_long, "", Expect::Any)), Answer::Refused(Refused::TooLarge { .. }));
+    assert_matches!(world.client(put("", "", Expect::Any)), Answer::Refused(Refused::Invalid(_)));
 }
 
 #[test]
@@ -200,7 +201,7 @@ fn a_session_owns_a_bounded_number_of_keys() {
         );
     }
     world.state.assert_coherent();
-    assert!(matches!(world.client(Operation::Put(of(session, "more"))), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.client(Operation::Put(of(session, "more"))), Answer::Refused(Refused::Quota(_)));
     written(world.client(Operation::Put(of(session, "0"))));
     written(world.client(delete("1", Expect::Any)));
     written(world.client(Operation::Put(of(session, "more"))));
@@ -219,7 +220,7 @@ fn the_keys_that_a_session_owns_have_a_bounded_length_in_all() {
     for number in 0..fit {
         written(world.client(Operation::Put(of(long, &key(number)))));
     }
-    assert!(matches!(world.client(Operation::Put(of(long, &key(fit)))), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.client(Operation::Put(of(long, &key(fit)))), Answer::Refused(Refused::Quota(_)));
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn a_key_with_a_time_to_live_goes_when_it_is_over_and_not_before() {
     assert_eq!(page(&world, &list("", "", 9)).0, ["c"]);
     for ttl in [Duration::ZERO, bounds::MAX_KEEP + Duration::from_millis(1)] {
         let put = Operation::Put(Put { ttl: Some(ttl), ..Put::new("a", "v") });
-        assert!(matches!(world.client(put), Answer::Refused(Refused::Invalid(_))));
+        assert_matches!(world.client(put), Answer::Refused(Refused::Invalid(_)));
     }
 }
 
@@ -307,7 +308,7 @@ fn a_transaction_writes_everything_under_one_revision() {
 
     let again = transacted(world.client(Operation::Transact(transaction)));
     assert!(!again.held, "a is at another revision now");
-    assert!(matches!(&again.results[..], [KeyResult::Found(Some(_))]));
+    assert_matches!(&again.results[..], [KeyResult::Found(Some(_))]);
     assert_eq!(events(&world), []);
 }
 
@@ -328,7 +329,7 @@ fn a_transaction_that_is_refused_at_one_step_does_nothing() {
     for step in steps {
         let then = vec![KeyOperation::Put(Put::new("b", "2")), step.clone()];
         let answer = world.client(Operation::Transact(Transaction { then, ..Transaction::default() }));
-        assert!(matches!(answer, Answer::Refused(_)), "{step:?}: {answer:?}");
+        assert_matches!(answer, Answer::Refused(_), "{step:?}: {answer:?}");
         assert_eq!(events(&world), [], "{step:?}");
         assert_eq!(page(&world, &list("", "", 9)), before, "{step:?}");
     }
@@ -340,7 +341,7 @@ fn two_sequences_of_one_name_in_a_transaction_are_refused() {
     let next = || KeyOperation::Put(Put { sequence: true, ..Put::new("job-", "v") });
     let then = vec![next(), next()];
     let answer = world.client(Operation::Transact(Transaction { then, ..Transaction::default() }));
-    assert!(matches!(answer, Answer::Refused(Refused::Invalid(_))), "{answer:?}");
+    assert_matches!(answer, Answer::Refused(Refused::Invalid(_)));
     assert_eq!(world.summary().keys, 0);
 }
 
@@ -349,7 +350,7 @@ fn a_transaction_has_bounds_in_every_direction() {
     let mut world = World::new();
     let refused = |world: &mut World, transaction| {
         let answer = world.client(Operation::Transact(transaction));
-        assert!(matches!(answer, Answer::Refused(Refused::TooLarge { .. })), "{answer:?}");
+        assert_matches!(answer, Answer::Refused(Refused::TooLarge { .. }));
     };
     let gets = |count| (0..count).map(|_| KeyOperation::Get("a".into())).collect::<Vec<_>>();
     let many = gets(bounds::MAX_STEPS + 1);
@@ -389,10 +390,10 @@ fn a_full_cluster_refuses_a_transaction_that_would_grow_it_and_takes_one_that_do
     let put = |key: u64| Put::new(format!("{key}"), big.clone());
     let fits = (0..).take_while(|&key| matches!(ask(Operation::Put(put(key))), Answer::Written(_))).count() as u64;
     let transact = |then: Vec<KeyOperation>| Operation::Transact(Transaction { then, ..Transaction::default() });
-    assert!(matches!(ask(transact(vec![KeyOperation::Put(put(fits))])), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(ask(transact(vec![KeyOperation::Put(put(fits))])), Answer::Refused(Refused::Quota(_)));
     let remove = KeyOperation::Delete(Delete { key: "0".into(), expect: Expect::Any });
     let swap = transact(vec![remove, KeyOperation::Put(put(fits))]);
-    assert!(matches!(ask(swap), Answer::Transacted(Transacted { held: true, .. })));
+    assert_matches!(ask(swap), Answer::Transacted(Transacted { held: true, .. }));
 }
 
 #[test]

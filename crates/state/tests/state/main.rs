@@ -27,6 +27,7 @@ mod undo;
 mod version;
 mod world;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,9 +66,9 @@ fn a_full_cluster_refuses_what_would_grow_it_and_takes_the_rest() {
     let big = |key: u64| Operation::Put(Put::new(format!("{key}"), big.clone()));
     let fits = (0..).take_while(|&key| matches!(ask(big(key)), Answer::Written(_))).count() as u64;
     assert_eq!(fits, bounds::MAX_BYTES / MAX_VALUE as u64 - 1);
-    assert!(matches!(ask(big(fits)), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(ask(big(fits)), Answer::Refused(Refused::Quota(_)));
     let task = TaskSpec::new("a", vec![0; MAX_VALUE]);
-    assert!(matches!(ask(Operation::Submit(vec![task])), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(ask(Operation::Submit(vec![task])), Answer::Refused(Refused::Quota(_)));
     written(ask(big(0)));
     written(ask(delete("0", Expect::Any)));
     written(ask(big(fits)));
@@ -112,11 +113,11 @@ fn every_part_of_the_state_is_in_the_digest() {
     look(&world);
     let task = world.submit(TaskSpec::new("a", ""));
     look(&world);
-    let session = world.register(Duration::from_secs(60));
+    let session = world.register(Duration::from_mins(1));
     look(&world);
     world.client(Operation::Put(Put { owner: Some(session), ..Put::new("b", "1") }));
     look(&world);
-    world.client(Operation::Put(Put { ttl: Some(Duration::from_secs(60)), ..Put::new("c", "1") }));
+    world.client(Operation::Put(Put { ttl: Some(Duration::from_mins(1)), ..Put::new("c", "1") }));
     look(&world);
     let fence = world.assign(task, 1);
     look(&world);
@@ -136,7 +137,7 @@ fn blank() -> impl FnMut(Operation) -> Answer {
     let mut state = State::default();
     (2..=Version::NEWEST.0).for_each(|next| drop(state.raise(Version(next))));
     let session = SessionId(1);
-    state.apply(ClusterTime(0), &Command::Register { ttl: Duration::from_secs(60) }, &mut Vec::new());
+    state.apply(ClusterTime(0), &Command::Register { ttl: Duration::from_mins(1) }, &mut Vec::new());
     let mut seq = Seq(0);
     move |operation| {
         seq = seq.next();

@@ -1,5 +1,7 @@
 //! Tests of the orders to start no attempts.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::types::UnixTime;
 
@@ -40,7 +42,7 @@ fn no_attempt_of_a_paused_kind_is_granted_and_running_ones_go_on() {
     );
     world.assign(other, 1);
     assert_eq!(world.finish(running, fence, failed("no", true)), Answer::Ok);
-    world.advance(Duration::from_secs(60));
+    world.advance(Duration::from_mins(1));
     assert_eq!(world.assign_raw(running, 2, world.worker), conflict(Revision(0)), "a retry is an attempt, too");
     let late = world.submit(TaskSpec::new("a", ""));
     order(&mut world, resume("a"));
@@ -56,9 +58,8 @@ fn a_draining_kind_accepts_no_new_tasks_and_finishes_the_others() {
     let task = world.submit(known.clone());
     order(&mut world, drain("a"));
     let refused = world.client(Operation::Submit(vec![TaskSpec::new("b", ""), TaskSpec::new("a", "")]));
-    assert!(
-        matches!(&refused, Answer::Refused(Refused::Invalid(why)) if why.contains("`a` is draining")),
-        "{refused:?}"
+    assert_matches!(
+        &refused, Answer::Refused(Refused::Invalid(why)) if why.contains("`a` is draining")
     );
     assert_eq!(world.summary().pending, 1, "all or none");
     assert_eq!(world.submit_all(vec![known]), [Submitted { task, fresh: false }]);
@@ -71,7 +72,7 @@ fn a_draining_kind_accepts_no_new_tasks_and_finishes_the_others() {
 #[test]
 fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
     let mut world = World::new();
-    let (timing, task) = (Timing::Every(Duration::from_secs(60)), TaskSpec::new("a", ""));
+    let (timing, task) = (Timing::Every(Duration::from_mins(1)), TaskSpec::new("a", ""));
     let schedule = Box::new(Schedule {
         timing,
         task,
@@ -84,7 +85,7 @@ fn a_schedule_skips_the_dates_on_which_its_kind_is_draining() {
     assert_eq!(world.client(Operation::Schedule(operation)), Answer::Ok);
     order(&mut world, drain("a"));
     let run = world.client(Operation::Schedule(ScheduleOperation::Run(name)));
-    assert!(matches!(run, Answer::Refused(Refused::Invalid(_))), "{run:?}");
+    assert_matches!(run, Answer::Refused(Refused::Invalid(_)));
     world.apply(Command::Date(first));
     world.apply(world.state.due_dates(first, |_, _, _| None).into());
     let schedule = schedule_in(&world.state, "s").unwrap();
@@ -128,9 +129,9 @@ fn the_number_of_pauses_is_limited() {
     for number in 0..bounds::MAX_PAUSED {
         order(&mut world, pause(&number.to_string()));
     }
-    assert!(matches!(world.client(Operation::Pause(pause("more"))), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.client(Operation::Pause(pause("more"))), Answer::Refused(Refused::Quota(_)));
     order(&mut world, drain("7"));
-    assert!(matches!(world.client(Operation::Pause(pause(""))), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.client(Operation::Pause(pause(""))), Answer::Refused(Refused::Invalid(_)));
     // Nodes without a session give their places to others.
     let mut pauses = Pauses::default();
     for node in 0..=bounds::MAX_NODES as u64 {

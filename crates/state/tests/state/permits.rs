@@ -1,6 +1,7 @@
 //! Tests of limits by name: which tasks may run, in which order, and that none is forgotten in line.
 //! `life/turns` and `life/standby` have further rules for the order.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Chance;
@@ -86,7 +87,7 @@ fn so_many_tasks_run_at_once_and_the_next_follows_in_the_same_entry() {
     set(&mut world, "ceph", at_once(2));
     let [one, two, three] = [0; 3].map(|_| limited(&mut world, &["ceph"], None));
     assert_eq!(ready(&world), [one, two].into());
-    assert!(matches!(world.assign_raw(three, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
+    assert_matches!(world.assign_raw(three, 1, world.worker), Answer::Refused(Refused::Conflict { .. }));
     let fence = world.assign(one, 1);
     let wait = world.details(three).limit_wait.unwrap();
     assert_eq!((wait.limits[0].taken, wait.limits[0].waiting), (1, 2));
@@ -122,7 +123,7 @@ fn an_urgent_task_takes_the_permit_of_one_that_still_waits_for_a_worker() {
         };
         let [slow, urgent] = [0, 5].map(&mut submit);
         assert_eq!(ready(&world), [urgent].into());
-        assert!(matches!(world.assign_raw(slow, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
+        assert_matches!(world.assign_raw(slow, 1, world.worker), Answer::Refused(Refused::Conflict { .. }));
         world.client(Operation::Cancel { task: urgent, reason: String::new() });
         let fence = world.assign(slow, 1);
         world.finish(slow, fence, failed("no", true));
@@ -215,7 +216,7 @@ fn a_retry_lines_up_again_and_lets_others_pass_meanwhile() {
     let fence = world.assign(other, 1);
     pass(&mut world, 2 * SECOND);
     assert_eq!(ready(&world), BTreeSet::new());
-    assert!(matches!(world.assign_raw(failing, 2, world.worker), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(failing, 2, world.worker), Answer::Refused(_));
     world.finish(other, fence, done("out"));
     let is_back = |change: &ClusterChange| matches!(change, ClusterChange::Readmitted(task) if task.id == failing);
     assert!(world.changes.iter().any(is_back));
@@ -294,14 +295,14 @@ fn limits_that_make_no_sense_are_refused() {
     let mut world = World::new();
     for limit in [Limit::default(), at_once(0), per_minute(0)] {
         let set = LimitOperation::Set { name: "a".into(), limit };
-        assert!(matches!(world.client(Operation::Limit(set)), Answer::Refused(Refused::Invalid(_))), "{limit:?}");
+        assert_matches!(world.client(Operation::Limit(set)), Answer::Refused(Refused::Invalid(_)), "{limit:?}");
     }
     let many: Vec<String> = (0..=bounds::MAX_TASK_LIMITS).map(|number| number.to_string()).collect();
     many.iter().for_each(|name| set(&mut world, name, at_once(1)));
     let long = "x".repeat(bounds::MAX_KIND + 1);
     for names in [many.iter().map(String::as_str).collect(), vec![""], vec![long.as_str()]] {
         let plan = TaskPlan { limits: limits(&names, None), ..TaskPlan::default() };
-        assert!(matches!(try_submit(&mut world, TaskSpec::new("a", ""), plan), Answer::Refused(_)), "{names:?}");
+        assert_matches!(try_submit(&mut world, TaskSpec::new("a", ""), plan), Answer::Refused(_), "{names:?}");
     }
 }
 
@@ -446,12 +447,12 @@ impl Run {
             None => (self.world.worker, None),
         };
         if let Some(unfit) = unfit {
-            assert!(matches!(self.world.assign_raw(task, number, unfit), Answer::Refused(Refused::Conflict { .. })));
+            assert_matches!(self.world.assign_raw(task, number, unfit), Answer::Refused(Refused::Conflict { .. }));
         }
         let answer = self.world.assign_raw(task, number, fit);
         if self.unguarded.remove(&task) {
             // The task lines up again, with the safeguards.
-            assert!(matches!(answer, Answer::Refused(Refused::Conflict { .. })), "{answer:?}");
+            assert_matches!(answer, Answer::Refused(Refused::Conflict { .. }));
             let limits = self.tasks.get_mut(&task).unwrap();
             limits.names.insert("two".into());
             limits.one_per.get_or_insert_with(|| "y".into());

@@ -1,5 +1,6 @@
 //! Tests of plans: starts, deadlines, and tasks that wait for the end of others.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
@@ -73,7 +74,7 @@ fn a_task_starts_when_its_time_has_come_and_not_earlier() {
     pass(&mut world, Duration::from_millis(1_999));
     assert!(!is_ready(&world, task));
     let refused = world.assign_raw(task, 1, world.worker);
-    assert!(matches!(refused, Answer::Refused(Refused::Conflict { .. })), "{refused:?}");
+    assert_matches!(refused, Answer::Refused(Refused::Conflict { .. }));
     pass(&mut world, Duration::from_millis(1));
     assert!(world.changes.contains(&ClusterChange::Due(task)));
     assert!(is_ready(&world, task));
@@ -108,7 +109,7 @@ fn a_task_that_has_not_ended_by_its_deadline_fails() {
         assert!(failure(&world, task).contains("deadline"));
         assert!(world.changes.contains(&ClusterChange::Ended { task, fence, by_worker: false }));
     }
-    assert!(matches!(world.finish(running, fence, done("late")), Answer::Refused(_)));
+    assert_matches!(world.finish(running, fence, done("late")), Answer::Refused(_));
     assert!(failure(&world, running).contains("deadline"), "the late result changes nothing");
 }
 
@@ -119,7 +120,7 @@ fn the_deadline_counts_at_the_start_and_at_the_commit_even_if_nothing_has_expire
     let (waiting, running) = (planned(&mut world, plan()), planned(&mut world, plan()));
     let fence = world.assign(running, 1);
     world.advance(SECOND);
-    assert!(matches!(world.assign_raw(waiting, 1, world.worker), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(waiting, 1, world.worker), Answer::Refused(_));
     let effects = vec![TaskEffect::Add { counter: "n".into(), by: 1 }];
     world.finish(running, fence, Outcome::Done { output: Bytes::new(), effects });
     assert!(failure(&world, running).contains("deadline"));
@@ -143,7 +144,7 @@ fn every_way_to_end_counts_for_a_task_that_waits_for_any_end() {
     world.client(Operation::Cancel { task: cancelled, reason: String::new() });
     let filter = TaskFilter { kind: Some("purged".into()), ..TaskFilter::default() };
     let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
-    assert!(matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. }));
+    assert_matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. });
     world.expire();
     assert!(!is_ready(&world, follower), "one of them has not ended");
     let plan = world.details(follower).plan.unwrap();
@@ -208,7 +209,7 @@ fn a_task_that_is_held_back_can_be_cancelled_and_purged() {
     let [cancelled, _purged] = [0; 2].map(|_| planned(&mut world, plan()));
     world.client(Operation::Cancel { task: cancelled, reason: String::new() });
     let purge = Purge { filter: TaskFilter::default(), after: TaskId(0), before: None, reason: String::new() };
-    assert!(matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. }));
+    assert_matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. });
     world.advance(SECOND);
     world.expire();
     assert!(world.state.waiting_tasks().is_empty());
@@ -245,7 +246,7 @@ fn one_step_releases_a_limited_number_and_the_master_hears_of_the_rest() {
     // The checks of `World` would visit all tasks after each command.
     let (mut state, mut changes) = (State::default(), Vec::new());
     let now = ClusterTime(1_000);
-    state.apply(now, &Command::Register { ttl: Duration::from_secs(60) }, &mut changes);
+    state.apply(now, &Command::Register { ttl: Duration::from_mins(1) }, &mut changes);
     let tasks = vec![TaskSpec::new("a", ""); 5_000];
     let plan = TaskPlan { start: Some(When::In(SECOND)), ..TaskPlan::default() };
     let plans = (0..5_000).map(|place| (place, plan.clone())).collect();
@@ -267,7 +268,7 @@ fn one_step_releases_a_limited_number_and_the_master_hears_of_the_rest() {
 fn one_step_ends_fewer_tasks_if_each_waits_for_many() {
     // The checks of `World` would visit all tasks after each command.
     let (mut state, now, mut seq) = (State::default(), ClusterTime(1_000), Seq(0));
-    state.apply(now, &Command::Register { ttl: Duration::from_secs(60) }, &mut Vec::new());
+    state.apply(now, &Command::Register { ttl: Duration::from_mins(1) }, &mut Vec::new());
     let mut ask = |state: &mut State, operation| {
         seq = seq.next();
         let command = Command::Client { session: SessionId(1), seq, first_incomplete: seq, operation };
@@ -279,7 +280,7 @@ fn one_step_ends_fewer_tasks_if_each_waits_for_many() {
     let plan = TaskPlan { deadline: Some(When::In(SECOND)), after, ..TaskPlan::default() };
     for _ in 0..3 {
         let (tasks, plans) = (vec![TaskSpec::new("a", ""); 8], (0..8).map(|place| (place, plan.clone())).collect());
-        assert!(matches!(ask(&mut state, Operation::SubmitPlanned { tasks, plans }), Answer::Submitted(_)));
+        assert_matches!(ask(&mut state, Operation::SubmitPlanned { tasks, plans }), Answer::Submitted(_));
     }
 
     let (mut purged, mut after, mut counts) = (state.clone(), Some(last), Vec::new());

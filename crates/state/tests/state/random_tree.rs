@@ -1,5 +1,6 @@
 //! Tests of the tree with random commands. They compare the state with `naive_tree`, and with a restored copy.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use super::naive_tree::{Applied, NaiveTree};
@@ -88,7 +89,7 @@ impl Run {
             state.query(&Query::Path(ReadPath { key: key.clone(), caller: caller.clone(), after: after.into() }))
         };
         let Some(node) = naive.find(&key).filter(|node| node.access.allows(&caller, Permissions::READ)) else {
-            return assert!(matches!(read(""), Answer::Refused(_)), "{context}: {key:?}");
+            return assert_matches!(read(""), Answer::Refused(_), "{context}: {key:?}");
         };
         let is_key = |name: &str| naive.is_key(&if key.is_empty() { name.into() } else { format!("{key}/{name}") });
         let position = |name: &str| if is_key(name) { name.to_owned() } else { format!("{name}/") };

@@ -1,5 +1,7 @@
 //! Tests of primitives and counters.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::bounds::MAX_FORGOTTEN;
 use tenure_state::types::{ClaimId, Fence};
@@ -132,7 +134,7 @@ fn a_claim_ends_by_its_own_session_and_nobody_elses_word() {
     assert_eq!(ask(&world, a), Answer::Ended(claims.clone()));
     assert_eq!(ask(&world, b), Answer::Ended(vec![first.claim]));
     let many = Query::AwaitEnd { session: a, claims: vec![ClaimId(0); bounds::MAX_OWNED + 1] };
-    assert!(matches!(world.state.query(&many), Answer::Refused(Refused::TooLarge { .. })));
+    assert_matches!(world.state.query(&many), Answer::Refused(Refused::TooLarge { .. }));
 }
 
 #[test]
@@ -142,7 +144,7 @@ fn readers_share_and_nobody_passes_a_writer_in_line() {
     let readers = [a, b].map(|session| world.claim(&lock(), session, Mode::Shared));
     assert!(readers.iter().all(|reader| reader.fence.is_some()));
     let writer = world.claim(&lock(), c, Mode::Exclusive);
-    assert!(matches!(world.claim_raw(&lock(), d, Mode::Shared, false), Answer::Refused(Refused::Held { .. })));
+    assert_matches!(world.claim_raw(&lock(), d, Mode::Shared, false), Answer::Refused(Refused::Held { .. }));
     let late = [a, b].map(|session| world.claim(&lock(), session, Mode::Shared));
     readers.iter().for_each(|reader| assert_eq!(world.free(&lock(), reader.claim), Answer::Ok));
     assert!(world.fence(&lock(), writer.claim).is_some());
@@ -208,11 +210,11 @@ fn a_semaphore_has_as_many_permits_as_it_says_and_everybody_says_the_same() {
     let one = world.claim(&semaphore, c, permits(1));
     assert_eq!((two.fence, one.fence), (None, None), "the small one does not pass the large one");
     let other = Mode::Permits { count: 1, limit: 5 };
-    assert!(matches!(world.claim_raw(&semaphore, c, other, true), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.claim_raw(&semaphore, c, other, true), Answer::Refused(Refused::Invalid(_)));
     world.free(&semaphore, three.claim);
     assert!(world.fence(&semaphore, two.claim).is_some() && world.fence(&semaphore, one.claim).is_some());
     for mode in [permits(0), permits(5), Mode::Exclusive] {
-        assert!(matches!(world.claim_raw(&semaphore, a, mode, true), Answer::Refused(Refused::Invalid(_))));
+        assert_matches!(world.claim_raw(&semaphore, a, mode, true), Answer::Refused(Refused::Invalid(_)));
     }
     world.free(&semaphore, two.claim);
     world.free(&semaphore, one.claim);
@@ -250,10 +252,10 @@ fn a_once_is_settled_by_its_holder_and_everybody_hears_the_outcome() {
     let once = RightId::new(RightKind::Once, "migrate");
     let first = world.claim(&once, a, Mode::Exclusive);
     let [second, third] = [b, c].map(|session| world.claim(&once, session, Mode::Exclusive).claim);
-    assert!(matches!(world.settle(&once, second, "no"), Answer::Refused(Refused::NotHeld { .. })));
+    assert_matches!(world.settle(&once, second, "no"), Answer::Refused(Refused::NotHeld { .. }));
     world.client(Operation::EndSession { session: a, cause: ClientEnd::Killed });
     assert!(world.fence(&once, second) > first.fence, "a runner that died passes it on");
-    assert!(matches!(world.settle(&once, first.claim, "no"), Answer::Refused(Refused::NotHeld { .. })));
+    assert_matches!(world.settle(&once, first.claim, "no"), Answer::Refused(Refused::NotHeld { .. }));
     written(world.settle(&once, second, "yes"));
     for claim in [second, third] {
         assert_eq!(world.state_of(&once, claim), ClaimState::Settled("yes".into()));
@@ -354,9 +356,9 @@ fn claims_of_a_session_have_a_limit() {
         state.apply(ClusterTime(1), &command, &mut vec![])
     };
     for seq in 1..=bounds::MAX_OWNED as u64 {
-        assert!(matches!(ask(seq, claim(seq)), Answer::Claimed(_)));
+        assert_matches!(ask(seq, claim(seq)), Answer::Claimed(_));
     }
-    assert!(matches!(ask(5_000, claim(5_000)), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(ask(5_000, claim(5_000)), Answer::Refused(Refused::Quota(_)));
 }
 
 #[test]
@@ -368,21 +370,21 @@ fn a_counter_adds_once_under_one_mark_until_the_mark_is_forgotten() {
     world.add("ids", -30, None);
     assert_eq!(world.add("ids", 100, Some("request-9")), first);
     let shown = world.state.query(&Query::Counter("ids".into()));
-    assert!(matches!(shown, Answer::Counted(Counted { value: 70, .. })));
+    assert_matches!(shown, Answer::Counted(Counted { value: 70, .. }));
     world.advance(MARK_KEEP - SECOND);
     world.renew();
     world.expire();
     assert_eq!(world.add("ids", 100, Some("request-9")), first);
     world.advance(SECOND);
     world.expire();
-    assert!(matches!(world.add("ids", 100, Some("request-9")), Answer::Counted(Counted { value: 170, .. })));
+    assert_matches!(world.add("ids", 100, Some("request-9")), Answer::Counted(Counted { value: 170, .. }));
 }
 
 #[test]
 fn a_sum_beyond_64_bits_is_refused_and_adds_nothing() {
     let mut world = World::new();
     world.add("n", i64::MAX, None);
-    assert!(matches!(world.add("n", 1, Some("mark")), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.add("n", 1, Some("mark")), Answer::Refused(Refused::Invalid(_)));
     let Answer::Counted(counted) = world.add("n", -1, Some("mark")) else { panic!("the mark was not used up") };
     assert_eq!(counted.value, i64::MAX - 1);
     written(world.client(Operation::Counter(CounterOperation::Remove("n".into()))));

@@ -1,9 +1,11 @@
 //! Tests of the operations on schedules, and of their overlaps. `life/dates` has the outages and the wrong clocks.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::types::UnixTime;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The first tick of the schedules here.
 const FIRST: UnixTime = UnixTime(1_780_000_000_000);
@@ -120,7 +122,7 @@ fn a_schedule_can_be_paused_resumed_run_and_removed() {
     let name = || String::from("report");
     order(&mut world, ScheduleOperation::Pause(name()));
     assert!(follow(&mut world, tick(3)).is_none());
-    assert!(matches!(order(&mut world, ScheduleOperation::Run(name())), Answer::Submitted(tasks) if tasks.len() == 1));
+    assert_matches!(order(&mut world, ScheduleOperation::Run(name())), Answer::Submitted(tasks) if tasks.len() == 1);
     order(&mut world, ScheduleOperation::Resume { name: name(), next: tick(4) });
     assert!(follow(&mut world, tick(4)).is_none(), "the task that was started by hand has not ended");
     assert_eq!(view(&world).skipped, 1);
@@ -150,7 +152,7 @@ fn invalid_schedules_and_ticks_are_refused() {
         ("kind", Schedule { task: TaskSpec::new("", ""), ..valid() }),
     ] {
         let set = ScheduleOperation::Set { name: name.into(), schedule: Box::new(schedule), next: FIRST };
-        assert!(matches!(order(&mut world, set), Answer::Refused(Refused::Invalid(_))), "{name}");
+        assert_matches!(order(&mut world, set), Answer::Refused(Refused::Invalid(_)), "{name}");
     }
     world.apply(Command::Date(tick(2)));
     for dates in [vec![tick(1), FIRST], vec![tick(2)], vec![FIRST, FIRST], vec![UnixTime(0)]] {

@@ -1,5 +1,7 @@
 //! Tests of client and node sessions.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::bounds::MAX_NODES;
 use tenure_state::types::Fence;
@@ -14,7 +16,7 @@ fn end(session: SessionId) -> Operation {
 fn hosted(run: u64, fast_release: bool) -> Operation {
     let host = Some(Host { node: NodeId(1), incarnation: Incarnation(run) });
     let about = About { label: "mine".into(), host, fast_release };
-    Operation::OpenSession(OpenSession { ttl: Duration::from_secs(60), about })
+    Operation::OpenSession(OpenSession { ttl: Duration::from_mins(1), about })
 }
 
 fn opened(answer: Answer) -> SessionId {
@@ -60,7 +62,7 @@ fn an_answer_that_the_client_has_is_forgotten_and_its_request_is_stale() {
     world.request(session, Seq(6), Seq(4), put("a", "2", Expect::Any));
     let stale = |seq| Answer::Refused(Refused::Stale(Seq(seq)));
     assert_eq!(world.request(session, Seq(3), Seq(1), put("a", "3", Expect::Any)), stale(3));
-    assert!(matches!(world.request(session, Seq(4), Seq(1), put("a", "3", Expect::Any)), Answer::Written(_)));
+    assert_matches!(world.request(session, Seq(4), Seq(1), put("a", "3", Expect::Any)), Answer::Written(_));
     assert_eq!(world.request(session, Seq(7), Seq(9), put("a", "3", Expect::Any)), stale(7));
 }
 
@@ -80,7 +82,7 @@ fn a_session_has_512_requests_under_way_and_no_answer_is_evicted() {
     for (seq, answer) in (1..).zip(&answers) {
         assert_eq!(&world.request(session, Seq(seq), Seq(1), put("a", "1", Expect::Any)), answer);
     }
-    assert!(matches!(world.request(session, next, Seq(2), put("a", "2", Expect::Any)), Answer::Written(_)));
+    assert_matches!(world.request(session, next, Seq(2), put("a", "2", Expect::Any)), Answer::Written(_));
 }
 
 #[test]
@@ -182,7 +184,7 @@ fn a_new_epoch_gives_every_session_a_full_time_to_live() {
     // Sessions could not be renewed while there was no leader (F10).
     let mut world = World::with_worker();
     let client = world.register(Duration::from_secs(1));
-    world.advance(Duration::from_secs(60));
+    world.advance(Duration::from_mins(1));
     world.changes.clear();
     world.state.begin_epoch(world.now, &mut world.changes);
     world.state.assert_coherent();
@@ -199,7 +201,7 @@ fn a_new_epoch_gives_every_session_a_full_time_to_live() {
 fn a_session_needs_a_sensible_time_to_live() {
     let mut world = World::new();
     for ttl in [Duration::ZERO, Duration::MAX] {
-        assert!(matches!(world.apply(Command::Register { ttl }), Answer::Refused(Refused::Invalid(_))));
+        assert_matches!(world.apply(Command::Register { ttl }), Answer::Refused(Refused::Invalid(_)));
     }
 }
 
@@ -208,9 +210,9 @@ fn sessions_over_the_limit_are_refused_and_replace_none() {
     let mut state = State::default();
     let mut register = || state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(1) }, &mut vec![]);
     for _ in 0..bounds::MAX_SESSIONS {
-        assert!(matches!(register(), Answer::Registered(_)));
+        assert_matches!(register(), Answer::Registered(_));
     }
-    assert!(matches!(register(), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(register(), Answer::Refused(Refused::Quota(_)));
     assert_eq!(state.client_sessions(), bounds::MAX_SESSIONS);
 }
 
@@ -239,8 +241,8 @@ fn requests_are_put_off_while_there_is_no_room_for_their_answers() {
     }
     // The next request reports that the first client has all of its replies. This makes room for all clients.
     let (first, last) = (sessions[0], *sessions.last().unwrap());
-    assert!(matches!(ask(request(first, bounds::WINDOW + 1, bounds::WINDOW + 1)), Answer::Submitted(_)));
-    assert!(matches!(ask(request(last, bounds::WINDOW, 1)), Answer::Submitted(_)));
+    assert_matches!(ask(request(first, bounds::WINDOW + 1, bounds::WINDOW + 1)), Answer::Submitted(_));
+    assert_matches!(ask(request(last, bounds::WINDOW, 1)), Answer::Submitted(_));
 }
 
 #[test]
@@ -297,7 +299,7 @@ fn one_expire_ends_the_more_sessions_the_less_they_own() {
             let seq = Seq(number);
             let operation = Operation::Put(Put { owner: Some(session), ..Put::new(format!("{session}/{number}"), "") });
             let put = Command::Client { session, seq, first_incomplete: seq, operation };
-            assert!(matches!(state.apply(ClusterTime(1), &put, &mut changes), Answer::Written(_)));
+            assert_matches!(state.apply(ClusterTime(1), &put, &mut changes), Answer::Written(_));
         }
     }
     let mut left_after = |time| {
@@ -317,8 +319,8 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     let (often_fence, once_fence) = (world.assign(often, 1), world.assign(once, 1));
     world.worker = world.open(1, 2);
     assert!(!world.state.has_session(older) && world.state.has_session(world.worker));
-    assert!(matches!(world.view(often).state, TaskState::Pending { .. }));
-    assert!(matches!(world.view(once).state, TaskState::Lost { .. }));
+    assert_matches!(world.view(often).state, TaskState::Pending { .. });
+    assert_matches!(world.view(once).state, TaskState::Lost { .. });
     let node = NodeId(1);
     let attempt = |task| tenure_state::types::Attempt { task, number: 1 };
     let failure_history = Some(Box::new(FailureHistory {
@@ -340,7 +342,7 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
             ClusterChange::Ended { task: once, fence: Some((node, attempt(once), once_fence)), by_worker: false },
         ]
     );
-    assert!(matches!(world.changes[3], ClusterChange::NodeOpened(_)));
+    assert_matches!(world.changes[3], ClusterChange::NodeOpened(_));
 }
 
 #[test]
@@ -376,7 +378,7 @@ fn all_that_nodes_offer_fits_into_one_message() {
     }
     assert!(taken > 3, "{taken} have many kinds");
     let nodes = state.query(&Query::Nodes);
-    assert!(matches!(&nodes, Answer::Nodes(nodes) if nodes.len() == MAX_NODES));
+    assert_matches!(&nodes, Answer::Nodes(nodes) if nodes.len() == MAX_NODES);
     assert!(tenure_state::wire::encode(&nodes, tenure_state::wire::MAX_MESSAGE - 1024).is_ok());
 }
 
@@ -407,7 +409,7 @@ fn a_goodbye_gives_everything_back_and_is_no_death() {
     for (task, cause) in tasks.into_iter().zip(causes) {
         let history: Vec<_> = world.view(task).history.into_iter().map(|line| line.what).collect();
         assert_eq!(history, [HistoryEvent::Assigned(NodeId(1)), HistoryEvent::Released(cause)]);
-        assert!(matches!(world.view(task).state, TaskState::Pending { .. }));
+        assert_matches!(world.view(task).state, TaskState::Pending { .. });
     }
     assert_eq!(world.master(goodbye), EXPIRED);
 }
@@ -419,8 +421,8 @@ fn a_goodbye_ends_what_may_run_once_and_has_begun_and_nothing_else() {
     let fences = tasks.map(|task| world.assign(task, 1));
     let begun = Begun { fences: vec![fences[0]], ..Begun::default() };
     world.master(MasterCommand::EndNode { session: world.worker, begun });
-    assert!(matches!(world.view(tasks[0]).state, TaskState::Lost { .. }));
-    assert!(matches!(world.view(tasks[1]).state, TaskState::Pending { .. }));
+    assert_matches!(world.view(tasks[0]).state, TaskState::Lost { .. });
+    assert_matches!(world.view(tasks[1]).state, TaskState::Pending { .. });
 }
 
 #[test]
@@ -459,7 +461,7 @@ fn opening_a_session_twice_under_one_number_opens_one() {
 fn a_session_keeps_the_process_of_its_client_until_it_ends() {
     let mut world = World::new();
     let process = ClientProcess { host: "web-3".into(), pid: Some(4711) };
-    let opening = OpenSession { ttl: Duration::from_secs(60), about: About::default() };
+    let opening = OpenSession { ttl: Duration::from_mins(1), about: About::default() };
     let open = |process| Operation::OpenSessionFor(process, opening.clone());
     assert_eq!(open(process.clone()).since(), Version::V12);
     let query = Query::Processes(vec![opened(world.client(open(process.clone()))), world.client]);
@@ -473,7 +475,7 @@ fn a_session_keeps_the_process_of_its_client_until_it_ends() {
     assert_eq!(world.state.query(&Query::Processes(vec![session])), Answer::Processes(vec![None]));
 
     let long = ClientProcess { host: "h".repeat(tenure_state::bounds::MAX_KIND + 1), pid: None };
-    assert!(matches!(world.client(open(long)), Answer::Refused(Refused::TooLarge { .. })));
+    assert_matches!(world.client(open(long)), Answer::Refused(Refused::TooLarge { .. }));
 }
 
 #[test]
@@ -538,7 +540,7 @@ fn a_session_without_a_host_cannot_be_released_on_evidence() {
     let mut world = World::new();
     let about = About { fast_release: true, ..About::default() };
     let opening = OpenSession { ttl: Duration::from_secs(1), about };
-    assert!(matches!(world.client(Operation::OpenSession(opening)), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.client(Operation::OpenSession(opening)), Answer::Refused(Refused::Invalid(_)));
 }
 
 #[test]
@@ -546,12 +548,12 @@ fn a_node_hosts_a_bounded_number_of_sessions() {
     // All of them end in one step when a newer process of the node opens its session.
     let mut state = State::default();
     let mut apply = |command| state.apply(ClusterTime(1), &command, &mut vec![]);
-    let client = opened(apply(Command::Register { ttl: Duration::from_secs(60) }));
+    let client = opened(apply(Command::Register { ttl: Duration::from_mins(1) }));
     let mut open = |seq| {
         let seq = Seq(seq);
         apply(Command::Client { session: client, seq, first_incomplete: seq, operation: hosted(1, false) })
     };
     let count = bounds::MAX_HOSTED as u64;
     assert!((1..=count).all(|seq| matches!(open(seq), Answer::Registered(_))));
-    assert!(matches!(open(count + 1), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(open(count + 1), Answer::Refused(Refused::Quota(_)));
 }

@@ -1,5 +1,7 @@
 //! Tests of the shares of the quota: data that is stored only for a time leaves space for other data.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_protocol::hosting::{ActorHost, HostOrder};
 use tenure_state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
@@ -74,7 +76,7 @@ impl Small {
             refused => return Some(why(refused)),
         };
         let answer = self.ask(Operation::Cancel { task, reason: String::new() });
-        assert!(matches!(answer, Answer::Task(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Task(_));
         None
     }
 
@@ -213,16 +215,16 @@ fn ended_tasks_and_once_keys_leave_room_for_other_data_until_they_expire() {
     assert!(why.contains("take 5 of 5 MiB"), "{why}");
 
     written(small.put_large());
-    assert!(matches!(small.add(None), Answer::Counted(_)));
+    assert_matches!(small.add(None), Answer::Counted(_));
     assert_eq!(small.add(Some(0)), first, "no key is forgotten early");
     let again = small.ask(submission(0));
-    assert!(matches!(&again, Answer::Submitted(tasks) if !tasks[0].fresh), "{again:?}");
+    assert_matches!(&again, Answer::Submitted(tasks) if !tasks[0].fresh);
 
     small.now = small.now + MARK_KEEP;
     while small.state.next_expiry() <= small.now {
         small.apply(&Command::Expire { before: small.now });
     }
-    assert!(matches!(small.add(Some(keys)), Answer::Counted(_)));
+    assert_matches!(small.add(Some(keys)), Answer::Counted(_));
     assert_eq!(small.end_tasks().0, tasks);
 }
 
@@ -242,7 +244,7 @@ fn a_state_from_a_snapshot_of_an_earlier_version_refuses_the_same() {
     let mut small = Small::in_version(2);
     for number in 1_000..1_010 {
         assert_eq!(small.end_task(number), None);
-        assert!(matches!(small.add(Some(number)), Answer::Counted(_)));
+        assert_matches!(small.add(Some(number)), Answer::Counted(_));
     }
     let mut other = Small { state: restored(&small.state), ..small.clone() };
     small.raise(3);
@@ -362,8 +364,8 @@ fn a_refused_call_or_reply_of_an_actor_names_the_present_quota_since_version_11(
 #[test]
 fn the_ticks_of_a_schedule_leave_room_for_other_data() {
     let mut small = Small::in_version(3);
-    assert_eq!(small.set_schedule(Duration::ZERO, Duration::from_secs(60), MAX_VALUE), Answer::Ok);
-    let tick = |small: &mut Small| small.tick(Duration::from_secs(99 * 60));
+    assert_eq!(small.set_schedule(Duration::ZERO, Duration::from_mins(1), MAX_VALUE), Answer::Ok);
+    let tick = |small: &mut Small| small.tick(Duration::from_mins(99));
     let Answer::Submitted(tasks) = tick(&mut small) else { panic!("there is room for some") };
     assert_eq!(tasks.len(), 55, "tasks may take 56 of 64 MiB");
     let refused = why(tick(&mut small));
@@ -373,9 +375,9 @@ fn the_ticks_of_a_schedule_leave_room_for_other_data() {
 
 #[test]
 fn a_tick_without_room_is_refused_even_if_a_later_one_came_before() {
-    let (mut small, minute) = (Small::in_version(3), Duration::from_secs(60));
+    let (mut small, minute) = (Small::in_version(3), Duration::from_mins(1));
     small.set_schedule(9 * minute, minute, 0);
-    assert!(matches!(small.tick(9 * minute), Answer::Submitted(_)));
+    assert_matches!(small.tick(9 * minute), Answer::Submitted(_));
     // The clock was ahead, and the schedule has got other dates since.
     small.set_schedule(Duration::ZERO, 2 * minute, MAX_VALUE);
     while let Answer::Written(_) = small.ask(Operation::Put(Put::new(small.seq.0.to_string(), vec![0; MAX_VALUE]))) {}
@@ -385,7 +387,7 @@ fn a_tick_without_room_is_refused_even_if_a_later_one_came_before() {
 #[test]
 fn a_schedule_can_be_replaced_by_a_smaller_one_while_the_cluster_is_full() {
     let mut small = Small::in_version(3);
-    let set = |small: &mut Small, len| small.set_schedule(Duration::ZERO, Duration::from_secs(60), len);
+    let set = |small: &mut Small, len| small.set_schedule(Duration::ZERO, Duration::from_mins(1), len);
     assert_eq!(set(&mut small, MAX_VALUE / 2), Answer::Ok);
     while let Answer::Written(_) = small.ask(Operation::Put(Put::new(small.seq.0.to_string(), vec![0; MAX_VALUE]))) {}
     while let Answer::Written(_) = small.ask(Operation::Put(Put::new(small.seq.0.to_string(), vec![0; 1_000]))) {}
@@ -409,7 +411,7 @@ fn each_set_of_labels_that_waiting_tasks_need_counts_once() {
         let mut added = |operation| {
             let before = small.state.bytes();
             let answer = small.ask(operation);
-            assert!(matches!(answer, Answer::Submitted(_)), "{answer:?}");
+            assert_matches!(answer, Answer::Submitted(_));
             small.state.bytes() - before
         };
         let (first, second) = (added(zoned(1, 1)), added(zoned(1, 1)));
@@ -423,23 +425,23 @@ fn each_set_of_labels_that_waiting_tasks_need_counts_once() {
 fn tasks_with_many_different_labels_are_refused_before_they_exceed_the_backlog() {
     let mut small = Small::in_version(3);
     for number in 0..55 {
-        assert!(matches!(small.ask(submission(number)), Answer::Submitted(_)));
+        assert_matches!(small.ask(submission(number)), Answer::Submitted(_));
     }
-    assert!(matches!(small.ask(zoned(1_000, 1_000)), Answer::Refused(_)));
-    assert!(matches!(small.ask(zoned(1_000, 1)), Answer::Submitted(_)));
+    assert_matches!(small.ask(zoned(1_000, 1_000)), Answer::Refused(_));
+    assert_matches!(small.ask(zoned(1_000, 1)), Answer::Submitted(_));
 }
 
 #[test]
 fn a_submission_whose_plans_find_no_room_can_be_repeated_later() {
     let mut small = Small::in_version(3);
     for number in 0..55 {
-        assert!(matches!(small.ask(submission(number)), Answer::Submitted(_)));
+        assert_matches!(small.ask(submission(number)), Answer::Submitted(_));
     }
     let tasks = vec![TaskSpec::new("a", ""); 2_000];
     let plan = TaskPlan { start: Some(When::In(Duration::from_secs(1))), ..TaskPlan::default() };
     let plans = (0..2_000).map(|place| (place, plan.clone())).collect();
     assert_eq!(small.ask(Operation::SubmitPlanned { tasks: tasks.clone(), plans }), Answer::Refused(Refused::Busy));
-    assert!(matches!(small.ask(Operation::Submit(tasks)), Answer::Submitted(_)), "without plans there is room");
+    assert_matches!(small.ask(Operation::Submit(tasks)), Answer::Submitted(_), "without plans there is room");
 }
 
 #[test]
@@ -449,7 +451,7 @@ fn tasks_that_are_held_back_count_with_the_queues_that_their_release_needs() {
     let plan = TaskPlan { start: Some(When::In(Duration::from_secs(1))), ..TaskPlan::default() };
     let plans = (0..100).map(|place| (place, plan.clone())).collect();
     let before = small.state.bytes();
-    assert!(matches!(small.ask(Operation::SubmitPlanned { tasks, plans }), Answer::Submitted(_)));
+    assert_matches!(small.ask(Operation::SubmitPlanned { tasks, plans }), Answer::Submitted(_));
     let held_back = small.state.bytes();
     assert!(held_back > before + 100 * 1_000, "{before}, then {held_back}");
 
@@ -467,7 +469,7 @@ fn a_task_that_waits_for_another_attempt_counts_with_the_copy_of_the_master() {
     let (task, before) = (tasks[0].task, small.state.bytes());
     let fence = small.assign(task, session);
     small.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome: failed("no", true) }));
-    assert!(matches!(small.state.task_state(task), Some(TaskState::Pending { .. })));
+    assert_matches!(small.state.task_state(task), Some(TaskState::Pending { .. }));
     let more = small.state.bytes() - before;
     assert!((800..1_200).contains(&more), "{more}");
 }
@@ -520,7 +522,7 @@ fn results_of_accepted_tasks_block_no_other_data_since_version_8() {
     why(put(&mut small));
     small.raise(Version::V8.0);
     written(put(&mut small));
-    assert!(matches!(small.add(Some(0)), Answer::Counted(_)));
+    assert_matches!(small.add(Some(0)), Answer::Counted(_));
     why(small.ask(submission(0)));
     let more = (0..64).take_while(|_| matches!(put(&mut small), Answer::Written(_))).count();
     assert!(17 + more < 64, "the keys alone stay within the quota");

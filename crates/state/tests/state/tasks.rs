@@ -1,5 +1,6 @@
 //! Tests of tasks, from the submission until the record expires.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -37,7 +38,7 @@ fn a_task_is_submitted_granted_and_done() {
         ]
     );
     let view = world.view(task);
-    assert!(matches!(view.state, TaskState::Done { ref output, .. } if output == "out"));
+    assert_matches!(view.state, TaskState::Done { ref output, .. } if output == "out");
     assert_eq!(view.attempts, 1);
     assert_eq!(events(&world, task), [(1, HistoryEvent::Assigned(NodeId(1))), (1, HistoryEvent::Done)]);
     let summary = world.summary();
@@ -48,10 +49,10 @@ fn a_task_is_submitted_granted_and_done() {
 fn a_batch_is_recorded_as_a_whole_or_not_at_all() {
     let mut world = World::new();
     let bad = TaskSpec::new("", "");
-    assert!(matches!(
+    assert_matches!(
         world.client(Operation::Submit(vec![TaskSpec::new("a", ""), bad])),
         Answer::Refused(Refused::Invalid(_))
-    ));
+    );
     assert_eq!(world.summary().pending, 0);
     let tasks = world.submit_all(vec![TaskSpec::new("a", ""); 3]);
     assert_eq!(tasks.iter().map(|submitted| submitted.task).collect::<Vec<_>>(), [TaskId(1), TaskId(2), TaskId(3)]);
@@ -62,7 +63,7 @@ fn a_batch_is_recorded_as_a_whole_or_not_at_all() {
 fn a_task_that_makes_no_sense_is_refused() {
     let mut world = World::new();
     let spec = || TaskSpec::new("a", "");
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     let wrong = [
         TaskSpec { kind: "k".repeat(bounds::MAX_KIND + 1), ..spec() },
         TaskSpec { payload: Bytes::from(vec![0; MAX_VALUE + 1]), ..spec() },
@@ -77,13 +78,14 @@ fn a_task_that_makes_no_sense_is_refused() {
     ];
     for spec in wrong {
         let answer = world.client(Operation::Submit(vec![spec.clone()]));
-        assert!(
-            matches!(answer, Answer::Refused(Refused::Invalid(_) | Refused::TooLarge { .. })),
+        assert_matches!(
+            answer,
+            Answer::Refused(Refused::Invalid(_) | Refused::TooLarge { .. }),
             "{answer:?}: {spec:?}"
         );
     }
     let too_many = vec![spec(); bounds::MAX_BATCH + 1];
-    assert!(matches!(world.client(Operation::Submit(too_many)), Answer::Refused(Refused::TooLarge { .. })));
+    assert_matches!(world.client(Operation::Submit(too_many)), Answer::Refused(Refused::TooLarge { .. }));
 }
 
 #[test]
@@ -174,7 +176,7 @@ fn a_late_result_is_refused_once_and_named_in_the_history() {
     assert_eq!(world.summary().results_refused, 1);
     assert_eq!(events(&world, task).last(), Some(&(1, HistoryEvent::LateResultRefused(first))));
     world.finish(task, second, done("right"));
-    assert!(matches!(world.view(task).state, TaskState::Done { ref output, .. } if output == "right"));
+    assert_matches!(world.view(task).state, TaskState::Done { ref output, .. } if output == "right");
 }
 
 #[test]
@@ -199,7 +201,7 @@ fn a_failure_that_comes_twice_counts_once() {
     world.finish(task, first, failed("oops", true));
     let second = world.assign(task, 2);
     world.finish(task, first, failed("oops", true));
-    assert!(matches!(world.view(task).state, TaskState::Assigned { fence, .. } if fence == second));
+    assert_matches!(world.view(task).state, TaskState::Assigned { fence, .. } if fence == second);
     assert_eq!(world.summary().results_refused, 0);
 }
 
@@ -224,14 +226,14 @@ fn a_failed_attempt_is_followed_by_another_after_a_growing_wait() {
     }
     let fence = world.assign(task, 4);
     world.finish(task, fence, failed("still", true));
-    assert!(matches!(world.view(task).state, TaskState::Failed { ref message, .. } if message == "still"));
+    assert_matches!(world.view(task).state, TaskState::Failed { ref message, .. } if message == "still");
     assert_eq!(world.summary().failed, 1);
 }
 
 #[test]
 fn a_wait_is_bounded_and_the_first_one_is_what_was_asked_for() {
     let mut world = World::with_worker();
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     let task = world.submit(TaskSpec { backoff: day, retries: 99, ..TaskSpec::new("a", "") });
     for number in 1..=3 {
         let fence = world.assign(task, number);
@@ -250,7 +252,7 @@ fn a_failure_that_no_retry_can_mend_is_final() {
     let fence = world.assign(task, 1);
     let output = Bytes::from_static(b"half");
     world.finish(task, fence, Outcome::Failed { message: "no such file".into(), retry: false, output });
-    assert!(matches!(world.view(task).state, TaskState::Failed { ref output, .. } if output == "half"));
+    assert_matches!(world.view(task).state, TaskState::Failed { ref output, .. } if output == "half");
 }
 
 #[test]
@@ -282,11 +284,11 @@ fn a_task_that_may_run_once_is_lost_with_its_session_and_stays_lost() {
     let fence = world.assign(task, 1);
     world.advance(Duration::from_secs(3));
     world.expire();
-    assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
+    assert_matches!(world.view(task).state, TaskState::Lost { .. });
     world.worker = world.open(1, 1);
     assert_eq!(world.finish(task, fence, done("late")), Answer::Refused(Refused::Ended));
     assert_eq!(world.assign_raw(task, 2, world.worker), Answer::Refused(Refused::Ended));
-    assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
+    assert_matches!(world.view(task).state, TaskState::Lost { .. });
     assert_eq!(events(&world, task).last(), Some(&(1, HistoryEvent::LateResultRefused(fence))));
     assert_eq!((world.summary().failed, world.summary().attempts), (1, 1));
 }
@@ -297,7 +299,7 @@ fn a_task_that_may_run_once_and_is_not_held_is_lost() {
     let task = world.submit(once("a"));
     let fence = world.assign(task, 1);
     assert_eq!(world.release(task, fence, ReleaseCause::NotHeld), Answer::Ok);
-    assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
+    assert_matches!(world.view(task).state, TaskState::Lost { .. });
 }
 
 #[test]
@@ -307,9 +309,9 @@ fn a_task_that_may_run_once_and_never_started_goes_again() {
     let handed_back = world.assign(task, 1);
     assert_eq!(world.release(task, handed_back, ReleaseCause::HandedBack), Answer::Ok);
     let fence = world.assign(task, 2);
-    assert!(matches!(world.finish(task, handed_back, done("late")), Answer::Refused(_)));
+    assert_matches!(world.finish(task, handed_back, done("late")), Answer::Refused(_));
     assert_eq!(world.finish(task, fence, done("")), Answer::Ok);
-    assert!(matches!(world.view(task).state, TaskState::Done { .. }));
+    assert_matches!(world.view(task).state, TaskState::Done { .. });
 }
 
 #[test]
@@ -336,7 +338,7 @@ fn an_attempt_out_of_time_has_failed() {
     world.master(MasterCommand::Stopped { task, fence });
     let fence = world.assign(task, 2);
     world.release(task, fence, ReleaseCause::TimedOut);
-    assert!(matches!(world.view(task).state, TaskState::Failed { ref message, .. } if message.contains("t1#2")));
+    assert_matches!(world.view(task).state, TaskState::Failed { ref message, .. } if message.contains("t1#2"));
 }
 
 #[test]
@@ -369,8 +371,8 @@ fn a_task_without_retries_that_kills_three_workers_is_not_given_to_a_fourth() {
         world.worker = world.open(1, u64::from(number));
     }
     let state = world.view(killer).state;
-    assert!(matches!(state, TaskState::Failed { ref message, .. } if message.contains("3 attempts")), "{state:?}");
-    assert!(matches!(world.view(neighbour).state, TaskState::Pending { .. }));
+    assert_matches!(state, TaskState::Failed { ref message, .. } if message.contains("3 attempts"));
+    assert_matches!(world.view(neighbour).state, TaskState::Pending { .. });
 }
 
 #[test]
@@ -383,7 +385,7 @@ fn from_version_9_the_third_death_and_each_later_one_uses_a_retry() {
             world.release(task, fence, ReleaseCause::Evidence);
         }
         let (state, expected) = (world.view(task).state, format!("its worker died in {deaths} attempts"));
-        assert!(matches!(&state, TaskState::Failed { message, .. } if *message == expected), "{retries}: {state:?}");
+        assert_matches!(&state, TaskState::Failed { message, .. } if *message == expected, "{retries}: {state:?}");
     }
 }
 
@@ -393,7 +395,7 @@ fn a_cancelled_task_has_ended_and_its_worker_is_told_to_stop() {
     let (waiting, granted) = (world.submit(TaskSpec::new("a", "")), world.submit(TaskSpec::new("b", "")));
     let fence = world.assign(granted, 1);
     let cancel = |task| Operation::Cancel { task, reason: "closed the page".into() };
-    assert!(matches!(world.client(cancel(waiting)), Answer::Task(view) if view.state.is_final()));
+    assert_matches!(world.client(cancel(waiting)), Answer::Task(view) if view.state.is_final());
     assert_eq!(world.changes[0], ClusterChange::Ended { task: waiting, fence: None, by_worker: false });
     world.client(cancel(granted));
     let held = Some((NodeId(1), Attempt { task: granted, number: 1 }, fence));
@@ -401,7 +403,7 @@ fn a_cancelled_task_has_ended_and_its_worker_is_told_to_stop() {
     assert_eq!(world.client(cancel(granted)), Answer::Refused(Refused::Ended));
     assert_eq!(world.client(cancel(TaskId(9))), Answer::Refused(Refused::NotFound));
     assert_eq!(world.finish(granted, fence, done("")), Answer::Refused(Refused::Ended));
-    assert!(matches!(world.view(granted).state, TaskState::Cancelled { .. }));
+    assert_matches!(world.view(granted).state, TaskState::Cancelled { .. });
 }
 
 #[test]
@@ -411,7 +413,7 @@ fn a_result_that_is_too_large_fails_its_attempt_for_good() {
     let fence = world.assign(done, 1);
     let output = Bytes::from(vec![0; MAX_VALUE + 1]);
     assert_eq!(world.finish(done, fence, Outcome::done(output.clone())), Answer::Ok);
-    assert!(matches!(world.view(done).state, TaskState::Failed { .. }));
+    assert_matches!(world.view(done).state, TaskState::Failed { .. });
     assert_eq!(world.summary().results_recorded, 0);
     let fence = world.assign(failed, 1);
     let message = "ü".repeat(5_000);
@@ -459,7 +461,7 @@ fn the_input_of_a_task_that_is_done_makes_room_for_others() {
     let fence = world.assign(task, 1);
     world.finish(task, fence, done("12345"));
     assert!(world.state.parts().tasks.bytes() < before - 1000);
-    world.advance(Duration::from_secs(3600));
+    world.advance(Duration::from_hours(1));
     world.expire();
     assert_eq!(world.state.parts().tasks.bytes(), 0);
 }
@@ -477,7 +479,7 @@ fn the_backlog_of_version_1_puts_submissions_off_until_tasks_have_ended_and_thei
     let ask = |world: &mut World, seq, operation| world.request(world.client, seq, first, operation);
     let more = || Operation::Submit(vec![big.clone()]);
     assert_eq!(ask(&mut world, first, more()), Answer::Refused(Refused::Busy));
-    assert!(matches!(ask(&mut world, next, put("k", "1", Expect::Any)), Answer::Written(_)), "other work goes on");
+    assert_matches!(ask(&mut world, next, put("k", "1", Expect::Any)), Answer::Written(_), "other work goes on");
     assert!(!world.state.has_answered(world.client, first));
 
     // One task has ended, and its input was removed. The refused request is executed when it is repeated. Further
@@ -485,7 +487,7 @@ fn the_backlog_of_version_1_puts_submissions_off_until_tasks_have_ended_and_thei
     let fence = world.assign(tasks[0], 1);
     world.finish(tasks[0], fence, done(""));
     let answer = ask(&mut world, first, more());
-    assert!(matches!(answer, Answer::Submitted(_)));
+    assert_matches!(answer, Answer::Submitted(_));
     assert!(world.state.is_crowded(&more()));
     assert_eq!(ask(&mut world, first, more()), answer);
 
@@ -561,7 +563,7 @@ fn a_dead_task_is_replayed_once_and_forgotten_only_when_it_is_dead() {
     assert!(world.state.task_state(task).is_some());
     assert!(world.submit(spec()) > task, "its once key is free");
     let too_many = vec![dead; bounds::MAX_FORGOTTEN + 1];
-    assert!(matches!(world.client(Operation::ForgetTasks(too_many)), Answer::Refused(Refused::TooLarge { .. })));
+    assert_matches!(world.client(Operation::ForgetTasks(too_many)), Answer::Refused(Refused::TooLarge { .. }));
 }
 
 #[test]
@@ -571,7 +573,7 @@ fn details_that_are_too_large_for_one_answer_follow_in_the_next() {
     let tasks: Vec<TaskId> = std::iter::repeat_with(task).take(2).collect();
     for (part, count) in [(TaskPart::Input, 1), (TaskPart::Brief, 2)] {
         let answer = world.state.query(&Query::Details(tasks.clone(), part));
-        assert!(matches!(answer, Answer::Details(found) if found.len() == count));
+        assert_matches!(answer, Answer::Details(found) if found.len() == count);
     }
 }
 

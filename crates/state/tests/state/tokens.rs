@@ -1,5 +1,7 @@
 //! Tests of tokens.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::access::{Access, ClientRole};
 
@@ -52,13 +54,13 @@ fn the_role_for_backups_is_below_a_submitter_and_needs_version_12() {
 #[test]
 fn an_expired_token_is_invalid_and_gives_its_name_back() {
     let mut world = World::new();
-    world.client(create("a", 1, Some(Duration::from_secs(60))));
+    world.client(create("a", 1, Some(Duration::from_mins(1))));
     let left = |world: &World| match world.state.query(&Query::Tokens { with: None }) {
         Answer::Tokens(tokens) => tokens[0].left,
         other => panic!("no tokens: {other:?}"),
     };
-    assert_eq!(left(&world), Some(Duration::from_secs(60)));
-    world.advance(Duration::from_secs(60));
+    assert_eq!(left(&world), Some(Duration::from_mins(1)));
+    world.advance(Duration::from_mins(1));
     world.expire();
     assert_eq!((left(&world), names(&world, Some(hash(1)))), (Some(Duration::ZERO), Vec::new()));
     assert_eq!(world.client(create("a", 2, None)), OK);
@@ -69,12 +71,12 @@ fn an_expired_token_is_invalid_and_gives_its_name_back() {
 fn the_number_of_tokens_and_their_texts_are_limited() {
     let mut world = World::new();
     let long = "x".repeat(bounds::MAX_KIND + 1);
-    assert!(matches!(world.client(create(&long, 0, None)), Answer::Refused(Refused::TooLarge { .. })));
-    assert!(matches!(world.client(create("", 0, None)), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.client(create(&long, 0, None)), Answer::Refused(Refused::TooLarge { .. }));
+    assert_matches!(world.client(create("", 0, None)), Answer::Refused(Refused::Invalid(_)));
     let count = u16::try_from(bounds::MAX_TOKENS).unwrap();
     for number in 0..count {
         assert_eq!(world.client(create(&number.to_string(), number, None)), OK);
     }
-    assert!(matches!(world.client(create("more", count, None)), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.client(create("more", count, None)), Answer::Refused(Refused::Quota(_)));
     assert_eq!([world.client(revoke("7")), world.client(create("more", count, None))], [OK, OK]);
 }

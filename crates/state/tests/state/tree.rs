@@ -1,5 +1,7 @@
 //! Examples of the rules of the tree. `random_tree` compares it with a simple second implementation.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::types::UnixTime;
 
@@ -13,7 +15,7 @@ fn k1_a_sequential_name_counts_all_children_that_were_ever_created() {
     let step =
         TreeStep::Create { key: "q/n-".into(), value: None, access: OPEN, life: Life::Lasting, is_numbered: true };
     let TreeResult::Done(steps) = world.change([step]) else { panic!("the parent exists") };
-    assert!(matches!(&steps[0], Stepped::Created(key, _) if key == "q/n-0000000002"), "{steps:?}");
+    assert_matches!(&steps[0], Stepped::Created(key, _) if key == "q/n-0000000002", "{steps:?}");
     let stat = world.stat("q").unwrap();
     assert_eq!((stat.children, stat.children_created, stat.version), (2, 3, 0));
 }
@@ -44,7 +46,7 @@ fn a_refused_plain_transaction_leaves_the_paths_above_its_keys_as_they_were() {
         KeyOperation::Put(Put { expect: Expect::Absent, ..Put::new("q", "") }),
     ];
     let answer = world.client(Operation::Transact(Transaction { then, ..Transaction::default() }));
-    assert!(matches!(answer, Answer::Refused(Refused::Conflict { .. })), "{answer:?}");
+    assert_matches!(answer, Answer::Refused(Refused::Conflict { .. }));
     assert_eq!((world.plain_changes(), world.state.parts().keys), (Vec::new(), &before));
 }
 
@@ -89,9 +91,9 @@ fn k5_plain_reads_writes_and_watches_obey_access_lists() {
     world.change([TreeStep::SetAccess { key: "a".into(), access: private, version: None }]);
     assert_eq!(world.plain_changes(), [("a".to_owned(), false)]);
     for operation in [put("a", "", Expect::Any), put("a/new/deep", "", Expect::Any), delete("a/b", Expect::Any)] {
-        assert!(matches!(world.client(operation), Answer::Refused(Refused::Invalid(_))));
+        assert_matches!(world.client(operation), Answer::Refused(Refused::Invalid(_)));
     }
-    assert!(matches!(world.state.query(&Query::Get("a".into())), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(world.state.query(&Query::Get("a".into())), Answer::Refused(Refused::Invalid(_)));
     world.change([TreeStep::Set { key: "a".into(), value: Some("secret".into()), version: None }]);
     assert_eq!(world.plain_changes(), []);
     written(world.client(put("a/b", "children do not inherit the list", Expect::Any)));
@@ -108,8 +110,8 @@ fn k5_a_plain_write_cannot_remove_a_key_in_a_roundabout_way() {
     world.change([create("a", Life::Lasting), create("a/b", Life::Lasting), guard("a")]);
     let short = Put { ttl: Some(Duration::from_secs(1)), ..Put::new("a/b", "") };
     for operation in [delete("a", Expect::Any), Operation::Put(short)] {
-        assert!(
-            matches!(world.client(operation), Answer::Refused(Refused::Invalid(why)) if why.contains("list of \"a\""))
+        assert_matches!(
+            world.client(operation), Answer::Refused(Refused::Invalid(why)) if why.contains("list of \"a\"")
         );
     }
 }
@@ -119,7 +121,7 @@ fn k5_the_access_list_of_the_root_does_not_stop_the_checkpoints_of_tasks() {
     let mut world = World::new();
     let private = AccessList(vec![AccessRule { principal: ada(), permissions: Permissions::ALL }]);
     world.change([TreeStep::SetAccess { key: String::new(), access: private, version: None }]);
-    assert!(matches!(world.client(put("tenured", "", Expect::Any)), Answer::Refused(_)));
+    assert_matches!(world.client(put("tenured", "", Expect::Any)), Answer::Refused(_));
     written(world.client(put("tenure.checkpoints/t1", "", Expect::Any)));
     written(world.client(put("tenure/output/t1", "", Expect::Any)));
 }
@@ -176,9 +178,9 @@ fn a_state_without_a_tree_has_no_trace_of_it() {
     written(world.client(put("a/b", "1", Expect::Any)));
     assert!(!world.changes.iter().any(|change| matches!(change, ClusterChange::Tree(_))));
     assert_eq!(world.stat("a").map(|stat| stat.children), Some(1));
-    assert!(matches!(world.client(connect(Some(SessionId(77)), 1)), Answer::Refused(_)));
+    assert_matches!(world.client(connect(Some(SessionId(77)), 1)), Answer::Refused(_));
     let items: Vec<_> = world.state.parts().keys.clone().into_items().collect();
-    assert!(matches!(items[..], [tenure_state::inspection::Item::Key(..)]));
+    assert_matches!(items[..], [tenure_state::inspection::Item::Key(..)]);
     assert_eq!(world.state.parts().passwords.digest(), 0);
 }
 

@@ -1,5 +1,7 @@
 //! Tests of undo records: what runs after each way in which an attempt can end.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::types::{Attempt, Fence};
 
@@ -74,7 +76,7 @@ fn the_next_attempt_waits_until_the_last_one_is_undone_in_reverse_order() {
     let plan = world.details(task).plan.unwrap();
     assert_eq!((plan.after, plan.any_end), (vec![second], true));
     assert_eq!(undo(&mut world, "second", failed("for good", false)), second);
-    assert!(matches!(world.assign_raw(task, 2, world.worker), Answer::Refused(Refused::Conflict { .. })));
+    assert_matches!(world.assign_raw(task, 2, world.worker), Answer::Refused(Refused::Conflict { .. }));
     undo(&mut world, "first", done(""));
     assert!(world.changes.iter().any(|change| matches!(change, ClusterChange::Undone(live) if live.id == task)));
     assert_eq!(world.details(task).plan, None);
@@ -124,7 +126,7 @@ fn every_end_without_a_result_is_undone() {
         (0..20).for_each(|_| pass(&mut world, SECOND));
         undo_all(&mut world);
         let refused = add(&mut world, task, fence, TaskSpec::new("late", ""));
-        assert!(matches!(refused, Answer::Refused(Refused::NotHeld { .. })), "{name}: {refused:?}");
+        assert_matches!(refused, Answer::Refused(Refused::NotHeld { .. }), "{name}: {refused:?}");
     }
 }
 
@@ -133,7 +135,7 @@ fn a_lost_task_that_runs_at_most_once_is_undone() {
     let mut world = World::with_worker();
     let (task, fence) = charged(&mut world, once("a"));
     world.release(task, fence, ReleaseCause::NotHeld);
-    assert!(matches!(world.view(task).state, TaskState::Lost { .. }));
+    assert_matches!(world.view(task).state, TaskState::Lost { .. });
     world.master(MasterCommand::Stopped { task, fence });
     world.expire();
     undo_all(&mut world);
@@ -149,7 +151,7 @@ fn a_task_that_misses_its_deadline_is_undone() {
     let fence = world.assign(task, 1);
     add(&mut world, task, fence, TaskSpec::new("first", ""));
     pass(&mut world, SECOND);
-    assert!(matches!(world.view(task).state, TaskState::Failed { .. }));
+    assert_matches!(world.view(task).state, TaskState::Failed { .. });
     world.master(MasterCommand::Stopped { task, fence });
     world.expire();
     undo(&mut world, "first", done(""));
@@ -162,10 +164,10 @@ fn a_task_that_is_purged_while_it_is_undone_stays_ended_and_the_rest_runs() {
     world.finish(task, fence, failed("no", true));
     let filter = TaskFilter { kind: Some("a".into()), ..TaskFilter::default() };
     let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
-    assert!(matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. }));
+    assert_matches!(world.client(Operation::Purge(purge)), Answer::Purged { count: 1, .. });
     pass(&mut world, 2 * SECOND);
     undo_all(&mut world);
-    assert!(matches!(world.view(task).state, TaskState::Cancelled { .. }));
+    assert_matches!(world.view(task).state, TaskState::Cancelled { .. });
 }
 
 #[test]
@@ -191,7 +193,7 @@ fn undo_records_are_checked_limited_and_added_once() {
     let with_key = TaskSpec { once_key: Some("key".into()), ..TaskSpec::new("undo", "") };
     for spec in [numbered(bounds::MAX_UNDO), TaskSpec::new("", ""), with_key] {
         let refused = add(&mut world, task, fence, spec);
-        assert!(matches!(refused, Answer::Refused(Refused::Invalid(_))), "{refused:?}");
+        assert_matches!(refused, Answer::Refused(Refused::Invalid(_)));
     }
     let refused = add(&mut world, task, Fence(fence.0 - 1), numbered(0));
     assert_eq!(refused, Answer::Refused(Refused::NotHeld { current: fence }));
@@ -199,7 +201,7 @@ fn undo_records_are_checked_limited_and_added_once() {
     let (last, _) = ready(&world).unwrap();
     let fence = world.assign(last, 1);
     let nested = add(&mut world, last, fence, numbered(0));
-    assert!(matches!(nested, Answer::Refused(Refused::Invalid(_))), "{nested:?}");
+    assert_matches!(nested, Answer::Refused(Refused::Invalid(_)));
 }
 
 #[test]

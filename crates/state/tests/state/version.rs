@@ -1,5 +1,7 @@
 //! Tests of the cluster version in the state.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::version::Build;
 
@@ -45,7 +47,7 @@ fn v3_a_node_that_speaks_less_gets_no_session_and_keeps_the_one_that_it_has() {
     let offer = Offer { labels: [(Build::LABEL.to_owned(), build.to_label())].into(), ..Offer::default() };
     let (node, incarnation, ttl) = (NodeId(2), Incarnation(1), Duration::from_secs(3));
     let answer = world.master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl });
-    assert!(matches!(answer, Answer::Registered(_)), "{answer:?}");
+    assert_matches!(answer, Answer::Registered(_));
     assert_eq!((world.state.speakers(Version(2)), world.state.speakers(Version(1))), ((1, 2), (2, 2)));
 }
 
@@ -59,5 +61,5 @@ fn v4_an_image_of_a_later_version_is_refused_with_both_versions() {
     World::new().state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     let result = restore.take(&[record(&version), record(&unknown)].concat());
     assert_eq!(result, Err(ImageError::Version { found: Version(99), known: Version::NEWEST }));
-    assert!(matches!(ImageRestorer::default().take(&record(&unknown)), Err(ImageError::Unreadable(_))));
+    assert_matches!(ImageRestorer::default().take(&record(&unknown)), Err(ImageError::Unreadable(_)));
 }

@@ -50,7 +50,7 @@ impl World {
 
     /// Opens a new session for the requests of the test. It lasts for an hour.
     pub(super) fn replace_client(&mut self) {
-        (self.client, self.seq) = (self.register(Duration::from_secs(3600)), Seq(0));
+        (self.client, self.seq) = (self.register(Duration::from_hours(1)), Seq(0));
     }
 
     /// Returns a state with one client session, and a session of node 1 with incarnation 1.
@@ -130,7 +130,7 @@ impl World {
     pub(super) fn offer(&mut self, node: u64, kinds: &[&str]) -> SessionId {
         let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
         let offer = Offer { label: format!("n{node}"), slots: 4, kinds, ..newest_offer() };
-        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_mins(10));
         self.master(MasterCommand::OpenNode { node: NodeId(node), incarnation, offer: offer.into(), ttl })
             .try_into()
             .unwrap()

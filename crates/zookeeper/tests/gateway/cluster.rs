@@ -78,7 +78,7 @@ impl Cluster {
 
     pub fn with(config: Config) -> Self {
         let mut state = State::default();
-        let register = Command::Register { ttl: Duration::from_secs(3600) };
+        let register = Command::Register { ttl: Duration::from_hours(1) };
         let Answer::Registered(writer) = state.apply(ClusterTime(0), &register, &mut Vec::new()) else { panic!() };
         for version in (2..=Version::NEWEST.0).map(Version) {
             state.apply(ClusterTime(0), &Command::Raise { version }, &mut Vec::new());

@@ -1,5 +1,7 @@
 //! Flow control, the limits of memory and sizes, and four-letter words.
 
+use std::assert_matches;
+
 use bytes::BytesMut;
 use tenure_state::Caller;
 use tenure_state::bounds::{MAX_ACCESS_BYTES, MAX_ACCESS_RULES, MAX_TREE_STEPS};
@@ -122,8 +124,8 @@ fn too_large_a_multi_is_an_error_in_its_place_and_changes_nothing() {
     cluster.send(client, &[create("/a"), Request::Multi(vec![set("/a", 0); 200_000])]);
     cluster.settle();
     let seen = cluster.take(client);
-    assert!(matches!(seen[..], [Seen::Reply(1, Ok(_)), Seen::Reply(2, Err(Code::MARSHALLING))]));
-    assert!(matches!(cluster.ask(client, get("/a")), Ok(Reply::Data(_, stat)) if stat.version == 0));
+    assert_matches!(seen[..], [Seen::Reply(1, Ok(_)), Seen::Reply(2, Err(Code::MARSHALLING))]);
+    assert_matches!(cluster.ask(client, get("/a")), Ok(Reply::Data(_, stat)) if stat.version == 0);
     assert!(cluster.has_note("does not fit into one entry"));
 }
 
@@ -133,8 +135,8 @@ fn the_multi_with_the_most_parts_that_fit_into_a_packet_is_executed() {
     let client = cluster.connect(0);
     let check = Request::Check { path: "/".into(), version: -1 };
     let count = (FRAME_MAX - 8 - 9) / 18;
-    assert!(
-        matches!(cluster.ask(client, Request::Multi(vec![check; count])), Ok(Reply::Multi(parts)) if parts.len() == count)
+    assert_matches!(
+        cluster.ask(client, Request::Multi(vec![check; count])), Ok(Reply::Multi(parts)) if parts.len() == count
     );
 }
 
@@ -149,7 +151,7 @@ fn a_large_znode_needs_the_setting() {
     let mut cluster = Cluster::with(large);
     let client = cluster.connect(0);
     cluster.ask(client, set("/", size)).unwrap();
-    assert!(matches!(cluster.ask(client, get("/")), Ok(Reply::Data(Some(data), _)) if data.len() == size));
+    assert_matches!(cluster.ask(client, get("/")), Ok(Reply::Data(Some(data), _)) if data.len() == size);
     let mut restore = tenure_state::ImageRestorer::default();
     cluster.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == cluster.state);
@@ -186,7 +188,7 @@ fn parts_and_rules_beyond_their_limits_are_not_built() {
 
     let set_acl = |acl| Request::SetAcl { path: "/".into(), acl, version: -1 };
     let many = set_acl((0..30_000).map(|permissions| Acl { permissions, ..Acl::open().remove(0) }).collect());
-    assert!(matches!(decoded(&many), Ok(Request::SetAcl { acl, .. }) if acl.len() == MAX_ACCESS_RULES + 1));
+    assert_matches!(decoded(&many), Ok(Request::SetAcl { acl, .. }) if acl.len() == MAX_ACCESS_RULES + 1);
     let mut cluster = Cluster::new();
     let client = cluster.connect(0);
     assert_eq!(cluster.ask(client, many), Err(Code::BAD_ARGUMENTS));

@@ -1,5 +1,7 @@
 //! Logins by SASL and by certificates.
 
+use std::assert_matches;
+
 use bytes::{Bytes, BytesMut};
 use tenure_zookeeper::sasl::SaslResponse;
 use tenure_zookeeper::wire::{Acl, Code, Create, Reply, Request};
@@ -16,8 +18,8 @@ fn a_rule_of_sasl_admits_its_user_and_the_super_user_and_no_lookalike() {
         assert_eq!(log_in(&mut cluster, client, user, "secret"), Ok(()));
     }
     cluster.ask(ada, protected("auth::cdrwa")).unwrap();
-    assert!(
-        matches!(cluster.ask(ada, Request::GetAcl { path: "/a".into() }), Ok(Reply::Acl(acl, _)) if acl == [rule("sasl:ada:cdrwa")])
+    assert_matches!(
+        cluster.ask(ada, Request::GetAcl { path: "/a".into() }), Ok(Reply::Acl(acl, _)) if acl == [rule("sasl:ada:cdrwa")]
     );
     cluster.ask(guest, auth(":sasl:ada")).unwrap();
     assert_eq!(

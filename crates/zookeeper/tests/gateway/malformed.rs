@@ -1,5 +1,7 @@
 //! Malformed, truncated and oversized packets: each gets a reply or a closed connection, and harms no other client.
 
+use std::assert_matches;
+
 use bytes::BytesMut;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -158,7 +160,7 @@ fn with_bystander(case: impl Fn(&mut Cluster, &mut SmallRng)) {
         case(&mut cluster, &mut SmallRng::seed_from_u64(seed));
         cluster.settle();
         cluster.ask(bystander, set("/bystander", 1)).unwrap();
-        assert!(matches!(cluster.ask(bystander, get("/bystander")), Ok(Reply::Data(Some(data), _)) if data.len() == 1));
+        assert_matches!(cluster.ask(bystander, get("/bystander")), Ok(Reply::Data(Some(data), _)) if data.len() == 1);
         cluster.pass(Config::default().max_timeout);
         assert_eq!((cluster.gateway(0).connections(), cluster.gateway(0).bytes()), (0, 0));
     }

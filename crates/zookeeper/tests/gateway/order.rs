@@ -1,5 +1,6 @@
 //! The order of replies, events and calls, and the freshness of reads.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tenure_protocol::client::CallWork;
@@ -47,7 +48,7 @@ fn a_read_waits_for_a_query_and_for_its_revision() {
     cluster.answer_all();
     assert_eq!(cluster.take(reader), []);
     cluster.tell(0);
-    assert!(matches!(cluster.take(reader)[..], [Seen::Event(_), Seen::Reply(2, Ok(_))]));
+    assert_matches!(cluster.take(reader)[..], [Seen::Event(_), Seen::Reply(2, Ok(_))]);
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn a_write_serves_the_reads_that_arrived_before_it_was_sent() {
     cluster.tell(0);
     cluster.answer(&call, Some(answer));
     assert_eq!(cluster.take_xids(client), [1, 2]);
-    assert!(matches!(cluster.next_call().work, CallWork::Read(..)));
+    assert_matches!(cluster.next_call().work, CallWork::Read(..));
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn without_watches_a_write_is_answered_before_the_copy_has_it_and_the_next_read_
     assert!(cluster.take_xids(client) == [1] && !cluster.gateway(0).is_eager());
     cluster.send(client, &[get("/a")]);
     assert!(cluster.take(client).is_empty() && cluster.gateway(0).is_eager());
-    assert!(matches!(cluster.next_call().work, CallWork::Read(..)), "the answer brings the commit index");
+    assert_matches!(cluster.next_call().work, CallWork::Read(..), "the answer brings the commit index");
     cluster.tell(0);
     assert_eq!(cluster.take_xids(client), [2]);
 }
@@ -153,7 +154,7 @@ fn a_client_that_accepts_old_data_waits_only_for_sync() {
     cluster.answer_all();
     assert_eq!(cluster.take(reader), [Seen::Reply(1, Err(Code::NO_NODE))]);
     cluster.tell(0);
-    assert!(matches!(cluster.take(reader)[..], [Seen::Reply(2, Ok(_)), Seen::Reply(3, Ok(_))]));
+    assert_matches!(cluster.take(reader)[..], [Seen::Reply(2, Ok(_)), Seen::Reply(3, Ok(_))]);
 }
 
 #[test]
@@ -165,8 +166,8 @@ fn writes_that_wait_share_the_next_call_with_the_reads_between_them() {
     }
     assert_eq!(batches(&mut cluster), [1, 5]);
     let seen = cluster.take(client);
-    assert!(
-        matches!(&seen[..], [
+    assert_matches!(
+        &seen[..], [
         Seen::Pong,
         Seen::Reply(1, Ok(_)),
         Seen::Reply(2, Err(Code::NODE_EXISTS)),
@@ -174,8 +175,7 @@ fn writes_that_wait_share_the_next_call_with_the_reads_between_them() {
         Seen::Reply(4, Ok(_)),
         Seen::Reply(5, Ok(Reply::Data(Some(data), _))),
         Seen::Reply(6, Ok(_)),
-    ] if data.len() == 2),
-        "{seen:?}"
+    ] if data.len() == 2
     );
 }
 

@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn a_commit_hangs_after_five_checks() {
         let mut check = SlownessCheck::new(&Profile::LAN);
-        let times = CommitTimes { pending: Some(Duration::from_secs(60)), ..CommitTimes::default() };
+        let times = CommitTimes { pending: Some(Duration::from_mins(1)), ..CommitTimes::default() };
         let found = [(); 5].map(|()| check.update(times, Duration::ZERO).0);
         assert_eq!(found, [None, None, None, None, Some(SlowDisk::Hangs)]);
         assert!(!check.needs_commit());

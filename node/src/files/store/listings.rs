@@ -60,4 +60,4 @@ impl Store {
 const LISTINGS_MAX: usize = 8;
 
 /// Time limit for deleting the objects of one page.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
+const DELETE_TIMEOUT: Duration = Duration::from_mins(1);

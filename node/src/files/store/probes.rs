@@ -62,7 +62,7 @@ pub(super) const PROBE: &str = "probe-";
 const PROBE_BYTES: usize = 8 << 10;
 
 /// Pause between two probes of a store that works.
-const PROBE_PAUSE: Duration = Duration::from_secs(60);
+const PROBE_PAUSE: Duration = Duration::from_mins(1);
 
 /// Pause between a failure and the next probe.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

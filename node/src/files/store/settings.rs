@@ -78,7 +78,7 @@ fn has(settings: &[Setting], name: &str) -> bool {
 fn setting(line: usize, text: &str) -> Option<Setting> {
     let (name, value) = text.split_once('=')?;
     let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
-    let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_circumfix(quote, quote));
     let (name, value) = (name.strip_prefix("aws_").unwrap_or(&name), unquoted.unwrap_or(value));
     (!value.is_empty()).then(|| Setting { line, name: name.to_owned(), value: value.to_owned() })
 }

@@ -212,4 +212,4 @@ const DRAFT: &str = ".draft-";
 
 /// Time without a write after which a draft is removed. It is long because the file server's clock may differ from the
 /// node's.
-const DRAFT_AGE_MAX: Duration = Duration::from_secs(3600);
+const DRAFT_AGE_MAX: Duration = Duration::from_hours(1);

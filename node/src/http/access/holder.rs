@@ -393,4 +393,4 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a node without a quorum accepts a token after the last look-up.
-const GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
+const GRACE_PERIOD: Duration = Duration::from_mins(5);

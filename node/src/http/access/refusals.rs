@@ -79,7 +79,7 @@ impl RecentRefusals {
 }
 
 /// Time for which a refused token is remembered.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const REMEMBERED: Duration = Duration::from_mins(1);
 
 /// Maximum number of refused tokens that are remembered.
 const TOKENS_MAX: usize = 4096;

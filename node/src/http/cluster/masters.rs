@@ -170,7 +170,7 @@ mod tests {
 
         // Nor is a transfer.
         record.note(at(11), Some((NodeId(1), Epoch(3))), false);
-        assert_eq!(record.changes(at(11), Duration::from_secs(60)), 1);
+        assert_eq!(record.changes(at(11), Duration::from_mins(1)), 1);
     }
 
     #[test]

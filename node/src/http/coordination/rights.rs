@@ -469,4 +469,4 @@ fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
 const PAGE: u32 = 1_000;
 
 /// The longest wait that a request can ask for.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
+pub(super) const WAIT_MAX: Duration = Duration::from_mins(2);

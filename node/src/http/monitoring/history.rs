@@ -114,7 +114,7 @@ impl MetricsSample {
     }
 }
 
-const RETENTION: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_hours(1);
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -69,4 +69,4 @@ const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-timeout-ms");
 
 /// Time limit for the cluster's response, if the request does not set one.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const TIMEOUT_MAX: Duration = Duration::from_mins(1);

@@ -354,7 +354,7 @@ const RESERVE_MAX: usize = 512;
 
 /// Time limit for the head of a request. Tenure's own clients close a connection after thirty idle seconds, so they
 /// never send a request on one that the node is about to close.
-const HEAD_MAX: Duration = Duration::from_secs(60);
+const HEAD_MAX: Duration = Duration::from_mins(1);
 
 /// Time limit on a reserved connection, for the head of the request and for the response.
 const SHORT_MAX: Duration = Duration::from_secs(5);
@@ -474,7 +474,7 @@ mod tests {
     }
 
     const HEAD: Duration = Duration::from_secs(1);
-    const LONG: Duration = Duration::from_secs(3600);
+    const LONG: Duration = Duration::from_hours(1);
 
     #[tokio::test]
     async fn those_who_wait_leave_room_for_short_requests() {

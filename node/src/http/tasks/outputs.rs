@@ -106,5 +106,5 @@ fn range_start(headers: &HeaderMap, etag: &str) -> Option<u64> {
     if headers.get(header::IF_RANGE).is_some_and(|known| known != etag) {
         return None;
     }
-    headers.get(header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
+    headers.get(header::RANGE)?.to_str().ok()?.strip_circumfix("bytes=", '-')?.parse().ok()
 }

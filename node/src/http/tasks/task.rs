@@ -353,4 +353,4 @@ const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait of one request. For longer waits, clients repeat the request, because proxies often close
 /// connections that are silent for longer.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_mins(1);

@@ -114,7 +114,7 @@ async fn the_metrics_have_refused_requests_and_the_expiry_of_tokens_within_the_p
     let (fixture, begin) = (guarded(), tenure_security::unix_time());
     for (name, prefix) in [("resizer", "photos/"), ("cutter", "videos/")] {
         let access = Access { role: ClientRole::Submitter, prefix: prefix.into() };
-        fixture.own().create_token(name, access, Some(Duration::from_secs(86_400))).await.unwrap();
+        fixture.own().create_token(name, access, Some(Duration::from_hours(24))).await.unwrap();
     }
     let (photos, revoked) =
         (fixture.holder("a", ClientRole::Submitter, "photos/").await, fixture.holder("b", ClientRole::Admin, "").await);
@@ -232,7 +232,7 @@ async fn a_revoked_token_is_refused_at_once() {
     assert_eq!(observer.get::<Value>("/v1/status").await.unwrap_err().code, Code::Unauthorized);
 
     let access = Access { role: ClientRole::Observer, prefix: String::new() };
-    let token = fixture.own().create_token("short", access, Some(Duration::from_secs(60))).await.unwrap();
+    let token = fixture.own().create_token("short", access, Some(Duration::from_mins(1))).await.unwrap();
     let short = fixture.cluster.clone().with(Credentials::default().token(token));
     short.get::<Value>("/v1/status").await.unwrap();
     fixture.toy.pass(Duration::from_secs(61));
@@ -280,7 +280,7 @@ async fn without_a_quorum_a_token_that_has_ended_in_the_nodes_own_data_is_refuse
     let revoked = fixture.holder("revoked", ClientRole::Admin, "").await;
     revoked.get::<Value>("/v1/status").await.unwrap();
     fixture.own().revoke_token("revoked").await.unwrap();
-    let short = fixture.own().create_token("short", Access::all(), Some(Duration::from_secs(60))).await.unwrap();
+    let short = fixture.own().create_token("short", Access::all(), Some(Duration::from_mins(1))).await.unwrap();
     let [expired, unknown] = [short, tenure_security::Token::generate()]
         .map(|token| fixture.cluster.clone().with(Credentials::default().token(token)));
     fixture.toy.pass(Duration::from_secs(61));

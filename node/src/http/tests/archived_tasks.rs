@@ -10,7 +10,7 @@ async fn an_archived_task_is_read_once() {
     let fixture = fixture();
     let toy = &fixture.toy;
     let worker = toy.add_worker("tenure.echo");
-    let settings = ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
+    let settings = ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_hours(24), bytes: 1 << 30 };
     toy.apply(&Command::Archive(ArchiveCommand::Configure(settings)));
     let id = fixture.echo().await;
     let task = tenure_api::parse::task(&id).unwrap();

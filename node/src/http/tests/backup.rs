@@ -1,5 +1,7 @@
 //! Tests of the route for backups.
 
+use std::assert_matches;
+
 use tenure_actors::store::backup::{Backup, BackupError};
 
 use super::*;
@@ -28,7 +30,7 @@ async fn a_backup_is_the_whole_state_or_no_backup() {
     fixture.toy.chunks.store(2, Ordering::SeqCst);
     let (part, error) = read(&fixture).await;
     assert!(error.is_some_and(|error| error.is_retryable()), "the connection breaks");
-    assert!(matches!(Backup::read(&part[..]), Err(BackupError::Incomplete { .. })));
+    assert_matches!(Backup::read(&part[..]), Err(BackupError::Incomplete { .. }));
     assert!(has_no_backup().await);
 
     fixture.toy.chunks.store(usize::MAX, Ordering::SeqCst);

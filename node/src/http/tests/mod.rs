@@ -112,7 +112,7 @@ impl Toy {
         while state.version() < Version::NEWEST {
             state.apply(ClusterTime(1), &Command::Raise { version: state.version().next() }, &mut Vec::new());
         }
-        let ttl = Duration::from_secs(3600);
+        let ttl = Duration::from_hours(1);
         let answer = state.apply(ClusterTime(1), &Command::Register { ttl }, &mut Vec::new());
         let Answer::Registered(session) = answer else { panic!("no session: {answer:?}") };
         Arc::new(Self {
@@ -164,7 +164,7 @@ impl Toy {
         let build = Some(Build { speaks: Version::NEWEST, release: "test".into() });
         let kinds = [kind.to_owned()].into();
         let offer = WorkerOffer { label: "n2".into(), slots: 2, kinds, build, ..WorkerOffer::default() };
-        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(60));
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_mins(1));
         self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
         let guard = self.state.lock();
         let Answer::Nodes(nodes) = guard.0.query(&Query::Nodes) else { panic!("no nodes") };

@@ -114,7 +114,7 @@ async fn a_command_is_cut_and_hidden_from_observers() {
 #[tokio::test]
 async fn a_run_has_the_options_of_a_recurring_submission() {
     let fixture = fixture();
-    let (client, hour) = (unlimited(&fixture), Duration::from_secs(3_600));
+    let (client, hour) = (unlimited(&fixture), Duration::from_hours(1));
     let task = || client.submit_raw("mail", "").header("id", "7").backoff_max(hour).deadline_in(hour);
     assert!(client.recurring("s", Timing::Every(hour), task().after([tenure_protocol::TaskId(1)])).await.is_err());
     client.recurring("s", Timing::Every(hour), task()).missed(Missed::Skip).await.unwrap();
@@ -133,7 +133,7 @@ async fn a_change_keeps_all_that_it_does_not_name() {
     let stored = async || tenure_sdk::tasks::schedules::named(&client, "s").await.unwrap().schedule;
     let change = |request: Value| fixture.post("/v1/schedules/s/settings", request);
     assert_eq!(change(json!({})).await.unwrap_err().code, Code::NotFound);
-    client.recurring("s", Timing::Every(Duration::from_secs(60)), client.submit_raw("mail", "")).await.unwrap();
+    client.recurring("s", Timing::Every(Duration::from_mins(1)), client.submit_raw("mail", "")).await.unwrap();
     let (bare, next) = (stored().await, fixture.get("/v1/schedules/s").await["next"].clone());
 
     let options = json!({
@@ -175,7 +175,7 @@ async fn a_comparison_sees_the_input_and_changes_nothing() {
 
 fn hourly(command: &[&str]) -> Schedule {
     let task = TaskSpec::new("exec", json!({ "command": command, "crontab": "imported" }).to_string());
-    let timing = Timing::Every(Duration::from_secs(3_600));
+    let timing = Timing::Every(Duration::from_hours(1));
     Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits: TaskLimits::default() }
 }
 

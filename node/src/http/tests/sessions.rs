@@ -77,7 +77,7 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
 
     let fixture = fixture();
     let about = tenure_state::About::default();
-    let opening = OpenSession { ttl: Duration::from_secs(60), about };
+    let opening = OpenSession { ttl: Duration::from_mins(1), about };
     let backend: &dyn Backend = &*fixture.toy;
     let write = |operation| backend.call(CallWork::Write(operation), Duration::ZERO);
     for number in 0..1_005 {

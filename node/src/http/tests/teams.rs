@@ -485,7 +485,7 @@ async fn a_result_with_an_effect_on_another_team_fails_its_task_for_good() {
 #[tokio::test]
 async fn a_team_does_not_start_another_kind_through_a_schedule_with_its_name() {
     let teams = TwoTeams::new().await;
-    let (timing, task) = (Timing::Every(Duration::from_secs(60)), TaskSpec::new("bravo.job", ""));
+    let (timing, task) = (Timing::Every(Duration::from_mins(1)), TaskSpec::new("bravo.job", ""));
     let schedule =
         Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits: TaskLimits::default() };
     unlimited(&teams.fixture).set_schedule("alpha.gift", schedule).await.unwrap();

@@ -58,7 +58,7 @@ impl Retention {
 }
 
 /// The default retention period of results.
-const RESULTS: Duration = Duration::from_secs(7 * 24 * 3600);
+const RESULTS: Duration = Duration::from_hours(7 * 24);
 
 #[cfg(test)]
 mod tests {

@@ -368,4 +368,4 @@ const ALL_SLOTS_MAX: u32 = 16_384;
 
 /// The shortest and the longest time for which a worker may be silent.
 const TTL_MIN: Duration = Duration::from_millis(500);
-const TTL_MAX: Duration = Duration::from_secs(300);
+const TTL_MAX: Duration = Duration::from_mins(5);

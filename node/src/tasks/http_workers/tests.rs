@@ -125,7 +125,7 @@ impl Fixture {
     }
 }
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 async fn allow() -> Result<(), Diagnostic> {
     Ok(())

@@ -242,4 +242,4 @@ pub(super) fn address(index: usize) -> SocketAddr {
 }
 
 /// The time for which results stay readable, unless their task has its own `keep`. No test advances further.
-const RETENTION: Duration = Duration::from_secs(1_000 * 365 * 24 * 3600);
+const RETENTION: Duration = Duration::from_hours(1_000 * 365 * 24);

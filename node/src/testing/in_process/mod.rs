@@ -331,7 +331,7 @@ const NAME: &str = "test";
 const NODES_MAX: usize = 64;
 
 /// The longest wait for the start, for a master, and for a recovery.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Interval between two checks for a master.
 const POLL: Duration = Duration::from_millis(5);

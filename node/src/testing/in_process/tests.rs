@@ -2,6 +2,7 @@ mod chaos;
 mod nodes;
 mod time;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::future::IntoFuture as _;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,7 +22,7 @@ async fn a_session_outlives_the_master_and_what_was_written_outlives_its_node() 
     let mut cluster = TestCluster::builder().start().await.unwrap();
     let master = cluster.master().await;
     let other = (master + 1) % 3;
-    let session = cluster.client(other).session(Duration::from_secs(60)).await.unwrap();
+    let session = cluster.client(other).session(Duration::from_mins(1)).await.unwrap();
     cluster.client(master).kv().put("k", "v").await.unwrap();
     cluster.kill(master);
     assert_ne!(cluster.master().await, master);
@@ -62,16 +63,16 @@ async fn the_longest_duration_means_for_ever_or_is_refused() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
     let (endless, client) = (Duration::MAX, cluster.client(0).timeout(Duration::MAX));
     let quick = || client.submit::<Quick>(());
-    assert!(matches!(client.session(endless).await, Err(Error::Invalid(_))));
-    assert!(matches!(client.kv().put("k", "v").ttl(endless).await, Err(Error::Invalid(_))));
+    assert_matches!(client.session(endless).await, Err(Error::Invalid(_)));
+    assert_matches!(client.kv().put("k", "v").ttl(endless).await, Err(Error::Invalid(_)));
     for submit in [quick().keep(endless), quick().backoff(endless), quick().attempt_timeout(endless)] {
-        assert!(matches!(submit.await, Err(Error::Invalid(_))));
+        assert_matches!(submit.await, Err(Error::Invalid(_)));
     }
     client.lock("a").wait(endless).await.unwrap().release().await.unwrap();
 
     quick().start_in(endless).await.unwrap();
     let task = quick().retries(u32::MAX).deadline_in(endless).await.unwrap();
-    assert!(matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. }));
+    assert_matches!(task.wait(endless).await.unwrap().state, TaskState::Done { .. });
     let waiting = tenure_sdk::tasks::search::Purge { since: Some(endless), ..Default::default() };
     assert_eq!(client.purge_tasks(waiting).await.unwrap(), 1);
 }
@@ -83,7 +84,7 @@ async fn who_is_cut_off_or_paused_has_no_quorum_until_that_is_over() {
     let others = [(master + 1) % 3, (master + 2) % 3];
     cluster.partition([&[master], &others]);
     let lonely = cluster.client(master).timeout(Duration::from_millis(300));
-    assert!(matches!(lonely.kv().put("k", "1").await, Err(Error::NoQuorum { .. })));
+    assert_matches!(lonely.kv().put("k", "1").await, Err(Error::NoQuorum { .. }));
     cluster.client(others[0]).kv().put("k", "2").await.unwrap();
     cluster.heal();
     cluster.client(master).kv().put("k", "3").await.unwrap();
@@ -325,7 +326,7 @@ async fn a_handler_that_waits_for_its_own_key_is_a_deadlock() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).register(Parent).start().await.unwrap();
     let client = cluster.client(0);
     let parent = client.submit::<Parent>(()).one_per("key").await.unwrap();
-    let found = tokio::time::timeout(Duration::from_secs(120), async {
+    let found = tokio::time::timeout(Duration::from_mins(2), async {
         loop {
             let answer = client.read(Query::Stalls { prefix: String::new() }).await.unwrap();
             if let Some(found) = Stalls::try_from(answer).unwrap().deadlocks.pop() {
@@ -354,7 +355,7 @@ impl TaskHandler for Survivor {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_survives_an_outage_and_its_checkpoint_waits_for_the_master() {
-    let (meeting, minute) = (Arc::new(tokio::sync::Barrier::new(2)), Duration::from_secs(60));
+    let (meeting, minute) = (Arc::new(tokio::sync::Barrier::new(2)), Duration::from_mins(1));
     let cluster = TestCluster::builder().register(Survivor(meeting.clone())).start().await.unwrap();
     let client = cluster.client(0);
     let task = client.submit::<Survivor>(()).survive_outage(minute).await.unwrap();
@@ -365,5 +366,5 @@ async fn a_handler_survives_an_outage_and_its_checkpoint_waits_for_the_master() 
     assert!(cluster.client(0).timeout(Duration::from_secs(11)).kv().put("k", "v").await.is_err());
     cluster.heal();
     // A second attempt would wait at the barrier.
-    assert!(matches!(task.wait(minute).await.unwrap().state, TaskState::Done { .. }));
+    assert_matches!(task.wait(minute).await.unwrap().state, TaskState::Done { .. });
 }

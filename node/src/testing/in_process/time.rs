@@ -123,6 +123,6 @@ const APPROACH: Duration = Duration::from_secs(1);
 const STALL: Duration = Duration::from_secs(5);
 
 /// The longest wait for a cluster that never runs out of work.
-const BUSY_MAX: Duration = Duration::from_secs(60);
+const BUSY_MAX: Duration = Duration::from_mins(1);
 
-const ADVANCE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const ADVANCE_MAX: Duration = Duration::from_hours(100 * 365 * 24);

@@ -36,7 +36,7 @@ impl ProcessCluster {
             application: Application::default(),
             profile: Profile::LAN,
             secret_file: None,
-            timeout: Duration::from_secs(60),
+            timeout: Duration::from_mins(1),
             fails_on_panic: false,
         }
     }

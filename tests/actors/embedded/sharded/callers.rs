@@ -1,5 +1,6 @@
 //! Callers of sharded actors that stop waiting, or whose actor moves.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ractor::call;
@@ -55,7 +56,7 @@ fn a_caller_can_tell_a_move_from_a_failure() {
             kept(1).await;
             diaries.send("ada", Request::Fail).await.unwrap();
         });
-        assert!(matches!(failed, Err(Error::Actor(_))), "{failed:?}");
+        assert_matches!(failed, Err(Error::Actor(_)));
         let (moved, ()) = tokio::join!(diaries.call("ada", Request::Keep), async {
             kept(2).await;
             cluster.shutdown(host, LONG).await;

@@ -1,5 +1,6 @@
 //! The faults of sharded actors: failed starts and handlers, stuck actors, dead hosts and a lost quorum.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ fn a_caller_learns_why_its_call_failed() {
         assert_eq!(diaries.call("ada", Request::Panic).await, Err(Error::Actor(ActorFailure::Unanswered(why.into()))));
         let why = "the actor has failed to start: its closure panicked: no actor (kind `diary`, key `unmade`)";
         assert_eq!(diaries.call("unmade", Request::Fence).await, Err(Error::Actor(ActorFailure::Failed(why.into()))));
-        assert!(matches!(diaries.send("ada", Request::Wait(vec![0; 2 << 20])).await, Err(Error::TooLarge { .. })));
+        assert_matches!(diaries.send("ada", Request::Wait(vec![0; 2 << 20])).await, Err(Error::TooLarge { .. }));
 
         let old = client.sharded::<Request>("diary").unwrap().call("ada", Request::Fence).await.unwrap_err();
         assert!(old.to_string().contains("version 0, but the actor has version 2") && !old.maybe_applied(), "{old}");
@@ -222,7 +223,7 @@ fn without_a_quorum_an_actor_ends_and_its_messages_wait() {
         child.wait(None).await.unwrap();
         assert!(!diary.of("ada").contains(&Entry::Stop));
         let why = impatient.call("ada", Request::Fence).await.unwrap_err();
-        assert!(matches!(why, Error::ActorUnavailable { .. } | Error::NoReply { .. }), "{why}");
+        assert_matches!(why, Error::ActorUnavailable { .. } | Error::NoReply { .. }, "{why}");
 
         cluster.heal();
         until(async || diaries.call("ada", Request::Fence).await.is_ok()).await;

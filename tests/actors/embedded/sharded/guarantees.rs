@@ -1,5 +1,6 @@
 //! The guarantees of sharded actors: one instance, order, and no loss in a move or a shutdown.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -196,9 +197,9 @@ fn a_reminder_reaches_an_actor_that_has_moved() {
         let host = host_of(&cluster.client(0), 3, "ada").await;
         let client = cluster.client((host + 1) % 3);
         let first = diaries(&client).call("ada", Request::Fence).await.unwrap();
-        let reminder = client.submit::<remind>("ada".into()).start_in(Duration::from_secs(3600)).await.unwrap();
+        let reminder = client.submit::<remind>("ada".into()).start_in(Duration::from_hours(1)).await.unwrap();
         cluster.shutdown(host, LONG).await;
-        cluster.advance(Duration::from_secs(3600)).await;
+        cluster.advance(Duration::from_hours(1)).await;
         let second = reminder.result().await.unwrap();
         assert_eq!(diary.of("ada"), [Entry::Start(Fence(first)), Entry::Stop, Entry::Start(Fence(second))]);
     });
@@ -259,7 +260,7 @@ fn hosts_with_slow_handlers_keep_serving_their_other_keys_until_they_move() {
 #[test]
 #[ignore = "slow"]
 fn a_key_moves_while_another_actor_of_its_shard_is_busy() {
-    with_diaries(3, Sharded::new("diary").stop_timeout(Duration::from_secs(3600)), async |mut cluster, diary| {
+    with_diaries(3, Sharded::new("diary").stop_timeout(Duration::from_hours(1)), async |mut cluster, diary| {
         let (client, closed) = (cluster.client(0), diary.gate.lock().await);
         let (diaries, shards) = (diaries(&client), client.shards("diary", 256));
         cluster.shutdown(2, LONG).await;
@@ -286,6 +287,6 @@ fn a_key_moves_while_another_actor_of_its_shard_is_busy() {
 
         drop(closed);
         diaries.flush().await;
-        assert!(matches!(diary.of(key)[2..], [Entry::Stop, Entry::Start(next), Entry::Note(1)] if next > grant.fence));
+        assert_matches!(diary.of(key)[2..], [Entry::Stop, Entry::Start(next), Entry::Note(1)] if next > grant.fence);
     });
 }

@@ -1,5 +1,6 @@
 //! The events of sharded actors, and their subscribers.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ fn a_subscription_starts_its_actor_and_keeps_it_running() {
         // This actor becomes idle later.
         diaries(&client).send("bob", Request::Note(0)).await.unwrap();
         until(async || diary.of("bob").contains(&Entry::Stop)).await;
-        assert!(matches!(diary.of("ada")[..], [Entry::Start(_)]));
+        assert_matches!(diary.of("ada")[..], [Entry::Start(_)]);
         drop(events);
         until(async || diary.of("ada").contains(&Entry::Stop)).await;
     });
@@ -161,7 +162,7 @@ fn a_subscriber_learns_what_is_wrong() {
         assert_eq!(too_large, Ok(false));
         for number in 0..2 {
             publish(&client, number, 0).await;
-            assert!(matches!(mistyped.next().await, Some(Err(Error::Codec(_)))));
+            assert_matches!(mistyped.next().await, Some(Err(Error::Codec(_))));
         }
     });
 }

@@ -1,5 +1,6 @@
 //! Tests of encrypted links over loopback.
 
+use std::assert_matches;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -298,7 +299,7 @@ async fn members_exchange_files_and_an_admitted_worker_only_sends_them() {
     let (put, read) = put_and_read();
     assert_eq!(ask(2, LinkRole::Node, &read).await, Ok(FileAnswer::Taken));
     assert_eq!(ask(3, LinkRole::Worker, &put).await, Ok(FileAnswer::Taken));
-    assert!(matches!(ask(3, LinkRole::Worker, &read).await, Ok(FileAnswer::Refused(_))));
+    assert_matches!(ask(3, LinkRole::Worker, &read).await, Ok(FileAnswer::Refused(_)));
     assert_eq!(ask(4, LinkRole::Worker, &put).await, Err(Refusal::UnknownWorker.to_string()));
     assert_eq!(ask(5, LinkRole::Client, &read).await.unwrap_err(), "only members read output");
 }

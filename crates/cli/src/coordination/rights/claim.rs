@@ -135,7 +135,7 @@ pub(crate) fn myself() -> String {
 }
 
 /// A wait without a practical limit.
-pub(super) const FOREVER: Duration = Duration::from_secs(1000 * 24 * 3600);
+pub(super) const FOREVER: Duration = Duration::from_hours(1000 * 24);
 
 /// Time by which a request may outlast the wait that it belongs to.
 pub(super) const OVERTIME: Duration = Duration::from_secs(2);

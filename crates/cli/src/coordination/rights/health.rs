@@ -4,6 +4,7 @@
 //! check succeeds, and leaves the group while it fails.
 
 use std::ffi::{OsStr, OsString};
+use std::mem::DropGuard;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -61,7 +62,9 @@ async fn check(script: &OsStr, timeout: Duration) -> Result<(), String> {
     command.arg("-c").arg(script).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
     let mut shell = command.spawn().map_err(|error| format!("cannot start `sh`: {error}"))?;
     let leader = Pid::from_raw(shell.id().expect("the shell has not been awaited").cast_signed());
-    let group = KillGroupOnDrop(leader);
+    let group = DropGuard::new(leader, |leader| {
+        let _ = killpg(leader, Signal::SIGKILL); // It may be empty.
+    });
     let status = tokio::time::timeout(timeout, shell.wait()).await;
     drop(group);
     let _ = tokio::time::timeout(REAP_TIMEOUT, reap(&mut shell, leader)).await;
@@ -78,15 +81,6 @@ async fn reap(shell: &mut tokio::process::Child, group: Pid) {
     let _ = shell.wait().await;
     while waitpid(Pid::from_raw(-group.as_raw()), Some(WaitPidFlag::WNOHANG)).is_ok() {
         tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-}
-
-/// A process group that is killed when this value is dropped.
-struct KillGroupOnDrop(Pid);
-
-impl Drop for KillGroupOnDrop {
-    fn drop(&mut self) {
-        let _ = killpg(self.0, Signal::SIGKILL); // It may be empty.
     }
 }
 

@@ -338,7 +338,7 @@ async fn expiry(timeout: Option<Duration>) {
 }
 
 /// Time without a quorum after which an invocation gives up, beyond the outage that its tasks survive.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time limit for the last acknowledgements of an invocation.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(2);

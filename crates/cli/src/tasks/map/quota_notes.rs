@@ -45,7 +45,7 @@ pub(super) fn is_full(error: &Diagnostic) -> bool {
 /// already received and acknowledged.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
 
-const NOTE_INTERVAL: Duration = Duration::from_secs(60);
+const NOTE_INTERVAL: Duration = Duration::from_mins(1);
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 

@@ -55,7 +55,7 @@ pub(super) const BACKOFF_MS: u64 = 250;
 /// Minimum time that records are kept: twice the minute for which an invocation waits for a response. With less, a
 /// result could expire before the invocation has read it. Its idempotency key would expire with it, so a repeated
 /// submission would run the line twice.
-const KEEP_MIN: Duration = Duration::from_secs(120);
+const KEEP_MIN: Duration = Duration::from_mins(2);
 
 #[cfg(test)]
 mod tests {

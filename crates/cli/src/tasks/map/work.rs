@@ -246,7 +246,7 @@ mod tests {
         LineSubmitter {
             presence: WaitingSession::detached(cluster.clone()),
             uploader: Uploader::new(cluster.clone(), None, Packed::default(), &output),
-            cluster: cluster.timeout(Duration::from_secs(60)).patient(),
+            cluster: cluster.timeout(Duration::from_mins(1)).patient(),
             settings: NewTask::default(),
             outstanding: OutstandingTasks::default(),
             backlog: PrintBacklog::new(NonZeroU32::new(1), u64::MAX),

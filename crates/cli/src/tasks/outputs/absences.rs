@@ -47,7 +47,7 @@ impl Absences {
 pub(super) const ABSENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Time after which an unknown node gets a new wait, because the cluster may have restarted.
-const SHARED_MAX: Duration = Duration::from_secs(60);
+const SHARED_MAX: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

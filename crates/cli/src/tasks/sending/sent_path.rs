@@ -179,7 +179,7 @@ impl SentPath {
 
     /// Returns the description of this path that goes into the command's input.
     pub(super) fn sent_name(&self) -> SentName {
-        let name = Some(self.source.name()).filter(|name| !name.as_os_str().is_empty());
+        let name = Some(self.source.name()).filter(|name| !name.is_empty());
         let modified_ns = if let Times::Input(time) = self.times { Some(time) } else { None };
         let source = self.source.other_name.is_some().then(|| self.source.path.clone());
         SentName::new(Word(name.map_or_else(|| ".".into(), Into::into)), modified_ns, source)

@@ -303,7 +303,7 @@ mod tests {
         let (file, [full, other]) = (tempfile::NamedTempFile::new().unwrap(), [(); 2].map(|()| MockNode::bind()));
         let (paths, packed) = Packed::read(vec![UnreadPath::new(file.path()).unwrap()]).unwrap();
         drop(file);
-        let cluster = Cluster::new([full.address(), other.address()]).timeout(Duration::from_secs(60));
+        let cluster = Cluster::new([full.address(), other.address()]).timeout(Duration::from_mins(1));
         let missing = format!(r#"{{"schema":"tenure/v1","missing":["{}"]}}"#, paths[0].hash());
         let nodes = std::thread::spawn(move || {
             let (end, refusal) = ("\0".repeat(1024), |code| Diagnostic::new(code, "no").to_problem().to_string());

@@ -310,4 +310,4 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 const TAKES_CHILDREN: &str = "a running task waits for other tasks, so children may still start here";
 
 /// Time for which a registration waits for a node, unless `--timeout` is set.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_mins(1);

@@ -489,7 +489,7 @@ mod tests {
         running.set_waiting(7, true);
         tokio::select! {
             never = link.report_loans(&running, Vec::new()) => match never {},
-            twice = timeout(Duration::from_secs(60), twice) => twice.expect("the report is repeated").unwrap(),
+            twice = timeout(Duration::from_mins(1), twice) => twice.expect("the report is repeated").unwrap(),
         }
     }
 }

@@ -279,7 +279,7 @@ async fn the_first_pauses_follow_the_leadership_until_it_has_gone_round() {
 #[tokio::test]
 async fn a_leader_that_was_restarted_does_not_count_as_returning() {
     let mut model = Model::led_by(&[1]);
-    let chaos = Chaos::seeded(Duration::from_secs(600), 0).faults([Fault::Shutdown, Fault::Slow]);
+    let chaos = Chaos::seeded(Duration::from_mins(10), 0).faults([Fault::Shutdown, Fault::Slow]);
     run(&mut model, &chaos, Duration::ZERO).await.unwrap();
     assert!(model.shutdowns.iter().filter(|has_hit_leader| **has_hit_leader).count() > 3);
     assert_eq!(model.timeline.situations(), []);

@@ -1,5 +1,6 @@
 //! Tests of the indexes of workers, against a walk over all workers.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::dice::Dice;
@@ -28,7 +29,7 @@ fn state_after(operation: Operation) -> State {
     apply(Command::Master(MasterCommand::OpenNode { node: B, incarnation, offer: offer().into(), ttl }));
     let Answer::Registered(session) = apply(Command::Register { ttl }) else { panic!("no session") };
     let answer = apply(Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });
-    assert!(matches!(answer, Answer::Ok | Answer::Submitted(_)), "{answer:?}");
+    assert_matches!(answer, Answer::Ok | Answer::Submitted(_));
     state
 }
 

@@ -121,7 +121,7 @@ impl WorkerProcess {
 }
 
 /// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
+const PAUSE_MAX: Duration = Duration::from_mins(15);
 
 /// The time after its pause for which a lost session is remembered.
-const LOSS_RETENTION: Duration = Duration::from_secs(15 * 60);
+const LOSS_RETENTION: Duration = Duration::from_mins(15);

@@ -211,4 +211,4 @@ impl ShareChange {
 }
 
 /// The time without a start after which a share counts as zero, because its attempts may never end.
-const SHARE_LAPSES: Duration = Duration::from_secs(600);
+const SHARE_LAPSES: Duration = Duration::from_mins(10);

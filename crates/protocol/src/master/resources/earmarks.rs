@@ -302,4 +302,4 @@ fn period(waited: Duration) -> usize {
     (waited.as_secs() / FIRST_PERIOD.as_secs()).checked_ilog2().map_or(0, |doublings| doublings as usize + 1)
 }
 
-const FIRST_PERIOD: Duration = Duration::from_secs(600);
+const FIRST_PERIOD: Duration = Duration::from_mins(10);

@@ -187,7 +187,7 @@ const STATES_MAX: usize = 2;
 
 /// The time after which a frozen state is dropped if no chunk is requested. The output of a backup may stand still for
 /// a while, for example until its user has entered a password.
-pub const FROZEN_STATE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const FROZEN_STATE_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {
@@ -202,7 +202,7 @@ mod tests {
     fn state() -> State {
         let mut state = State::default();
         let mut apply = |command| state.apply(ClusterTime(1), &command, &mut Vec::new());
-        let Answer::Registered(session) = apply(Command::Register { ttl: Duration::from_secs(60) }) else {
+        let Answer::Registered(session) = apply(Command::Register { ttl: Duration::from_mins(1) }) else {
             panic!("a session opens")
         };
         for (seq, key) in (1..).map(Seq).zip(["a", "b", "c"]) {
@@ -230,7 +230,7 @@ mod tests {
         let mut states = FrozenStates::default();
         let frozen = states.freeze(Nanos(1), ID, &meta(), &live);
         let before = live.clone();
-        live.apply(ClusterTime(2), &Command::Register { ttl: Duration::from_secs(60) }, &mut Vec::new());
+        live.apply(ClusterTime(2), &Command::Register { ttl: Duration::from_mins(1) }, &mut Vec::new());
         assert_eq!(states.freeze(Nanos(1), ID, &meta(), &live), frozen, "a repeated request gets the same state");
 
         let (mut restore, mut place) = (ImageRestorer::default(), 0);

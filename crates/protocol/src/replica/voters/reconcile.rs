@@ -225,4 +225,4 @@ fn comma_separated(nodes: &std::collections::BTreeSet<NodeId>) -> String {
 }
 
 /// The default time after which the leader replaces a voter that does not answer or keep up.
-pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
+pub const REPLACE_AFTER: Duration = Duration::from_mins(5);

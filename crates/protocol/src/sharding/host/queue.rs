@@ -156,4 +156,4 @@ pub(super) fn is_in_doubt(left: Duration, travel: Duration) -> bool {
 }
 
 /// The longest timeout that a host accepts from the network.
-const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
+const TIMEOUT_MAX: Duration = Duration::from_hours(24);

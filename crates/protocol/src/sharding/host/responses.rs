@@ -153,4 +153,4 @@ const FRAME_BYTES: usize = 128 << 10;
 
 /// The time for which the highest id of a silent sender is kept. No frame travels that long: a link that carries
 /// nothing for ten seconds is closed, and the frames that wait for it are dropped.
-const SENDER_MEMORY: Duration = Duration::from_secs(600);
+const SENDER_MEMORY: Duration = Duration::from_mins(10);

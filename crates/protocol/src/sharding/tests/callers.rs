@@ -1,5 +1,6 @@
 //! Scripts for callers that stop waiting.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::cluster::{SETTINGS, TIMEOUT, address};
@@ -68,7 +69,7 @@ fn h22_a_call_in_doubt_is_sent_again_immediately_with_the_reading_of_the_host() 
     let returned = script.forward(call);
     assert_eq!(script.back(returned), []);
     let again = script.tell_sender(SenderInput::Tick);
-    assert!(matches!(script.forward(again)[..], [ShardHostOrder::Start { .. }]));
+    assert_matches!(script.forward(again)[..], [ShardHostOrder::Start { .. }]);
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn h22_the_time_of_travel_counts_while_a_call_waits_at_its_host() {
     let mut script = Script::upgraded();
     let call = script.submit("a", 0, Some(0));
     script.now = script.now + TIMEOUT / 2;
-    assert!(matches!(script.forward(call)[..], [ShardHostOrder::Start { .. }, _]));
+    assert_matches!(script.forward(call)[..], [ShardHostOrder::Start { .. }, _]);
     script.now = script.now + TIMEOUT / 2;
     assert_eq!(script.tell_host(ShardHostInput::Started("a".into())), [response(Response::Retry(2))]);
 }
@@ -90,7 +91,7 @@ fn h22_a_postponed_call_is_passed_again_only_if_its_caller_still_waits() {
     assert_eq!(script.finish("a", MessageOutcome::Postponed), passed);
     script.now = script.now + TIMEOUT;
     let expired = script.finish("a", MessageOutcome::Postponed);
-    assert!(matches!(expired[..], [ShardHostOrder::Respond(..)]), "{expired:?}");
+    assert_matches!(expired[..], [ShardHostOrder::Respond(..)]);
     assert_eq!(script.back(expired), [SenderOrder::Failed(1, "a".into(), DeliveryFailure::Expired)]);
 }
 
@@ -98,7 +99,7 @@ fn h22_a_postponed_call_is_passed_again_only_if_its_caller_still_waits() {
 fn h22_a_cancellation_is_repeated_until_it_has_closed_the_port() {
     let mut script = Script::upgraded();
     let id = script.park();
-    assert!(matches!(script.cancel(id)[..], [SenderOrder::Send(_, Request::Cancel { .. })]));
+    assert_matches!(script.cancel(id)[..], [SenderOrder::Send(_, Request::Cancel { .. })]);
     let repeated = script.review_for(Duration::from_millis(250));
     let closed = script.forward(repeated);
     assert_eq!(closed[0], ShardHostOrder::ClosePort(SENDER, id));
@@ -116,7 +117,7 @@ fn h22_a_cancelled_call_is_not_begun() {
     let cancel = script.cancel(1);
     script.forward(cancel);
     let settled = script.tell_host(ShardHostInput::Started("a".into()));
-    assert!(matches!(settled[..], [ShardHostOrder::Respond(..)]), "{settled:?}");
+    assert_matches!(settled[..], [ShardHostOrder::Respond(..)]);
     assert_eq!(script.back(settled), [SenderOrder::Failed(1, "a".into(), DeliveryFailure::Expired)]);
     assert_eq!(script.sender.messages(), 0);
 }

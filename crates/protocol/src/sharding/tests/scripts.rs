@@ -1,5 +1,6 @@
 //! One sender and one host, step by step.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -318,7 +319,7 @@ fn h20_a_key_moves_when_its_own_actor_has_stopped() {
     let (mut script, grant, neighbour, next) = handing_over();
     let asked = script.submit(&neighbour, 0, None);
     let moved = vacate(&mut script, asked);
-    assert!(matches!(moved[..], [SenderOrder::Send(to, _)] if to == next), "{moved:?}");
+    assert_matches!(moved[..], [SenderOrder::Send(to, _)] if to == next);
     let (batch, _) = sent(moved);
     assert!(batch.fence > grant);
     let stale = Batch { fence: grant, ..batch };
@@ -331,7 +332,7 @@ fn h20_a_key_moves_when_its_own_actor_has_stopped() {
     assert_eq!(vacate(&mut script, asked), [], "the actor is still stopping");
     script.tell_host(ShardHostInput::Stopped("a".into(), InstanceEnd::Orderly));
     let asked = script.show_placement();
-    assert!(matches!(vacate(&mut script, asked)[..], [SenderOrder::Send(to, _)] if to == next));
+    assert_matches!(vacate(&mut script, asked)[..], [SenderOrder::Send(to, _)] if to == next);
 }
 
 #[test]
@@ -441,10 +442,10 @@ fn a_sender_that_was_refused_fails_its_waiting_messages_and_continues() {
     let mut script = Script::new(SETTINGS);
     script.tell_sender(SenderInput::Refused);
     assert_eq!(script.submit("a", 0, None), []);
-    assert!(matches!(
+    assert_matches!(
         script.tell_sender(SenderInput::Refused)[..],
         [SenderOrder::Failed(_, _, DeliveryFailure::Expired)]
-    ));
+    );
     script.show_placement();
     assert_eq!(script.batch("a").messages, [Message { id: 2, is_call: false, body: Bytes::new() }]);
 }

@@ -29,7 +29,7 @@ impl BareState {
                 Some(Operation::Job(JobRef::new(name, None), add))
             }
             "schedule" => {
-                let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), task));
+                let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_mins(1)), task));
                 Some(Operation::Schedule(ScheduleOperation::Define { name, schedule, next: UnixTime(0) }))
             }
             "unschedule" => Some(Operation::Schedule(ScheduleOperation::Remove(name))),

@@ -480,7 +480,7 @@ const HOUSEKEEPING: u64 = 500 * MS;
 /// Maximum number of files in a run.
 const FILES_MAX: usize = 60;
 
-const LOG_RETENTION: Duration = Duration::from_secs(60);
+const LOG_RETENTION: Duration = Duration::from_mins(1);
 
 /// The calls about files have numbers above this one, which no other caller uses.
 const FIRST_CALL: u64 = 1 << 58;

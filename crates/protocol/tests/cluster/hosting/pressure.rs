@@ -3,6 +3,7 @@
 //! The smallest quota is too large to be filled at each simulated node. So these hosts work on one state without nodes
 //! around it. Their orders are carried out in any order, and the [`Ledger`] checks each command.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -27,10 +28,10 @@ use crate::naive_tree::Applied;
 pub fn run_under_pressure(seeds: Range<u64>) {
     let (mut bare, ballast) = (BareState::new(), Bytes::from(vec![0; 1 << 19]));
     for number in 0..2 * BALLAST_MIB {
-        assert!(matches!(
+        assert_matches!(
             bare.execute(Operation::Put(Put::new(number.to_string(), ballast.clone()))),
             Answer::Written(_)
-        ));
+        );
     }
     let reached: BTreeSet<_> = seeds.flat_map(|seed| Bank::new(seed, bare.state.clone()).run()).collect();
     assert_eq!(reached, BTreeSet::from(["full mailbox", "full quota"]));
@@ -209,7 +210,7 @@ impl Bank {
     }
 
     fn register(&mut self) -> SessionId {
-        self.apply(Duration::ZERO, &Command::Register { ttl: Duration::from_secs(600) }).try_into().expect("a session")
+        self.apply(Duration::ZERO, &Command::Register { ttl: Duration::from_mins(10) }).try_into().expect("a session")
     }
 
     fn advance(&mut self, time: Duration) {

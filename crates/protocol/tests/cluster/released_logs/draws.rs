@@ -17,7 +17,7 @@ pub fn task(dice: &mut Dice) -> TaskDefinition {
         delivery: if is_once { Delivery::AtMostOnce } else { Delivery::AtLeastOnce },
         retries: if is_once { 0 } else { dice.pick(&[0, 0, 1, 2]) },
         backoff: seconds(dice, &[0, 0, 2]),
-        timeout: Duration::from_secs(60),
+        timeout: Duration::from_mins(1),
         priority: dice.pick(&[-1, 0, 0, 1]),
         keep: seconds(dice, &[10, 10, 30, 30, 90, 240, STANDARD_KEEP.as_secs()]),
         ..TaskSpec::new(name(dice), dice.pick(&["", "i"]))

@@ -283,7 +283,7 @@ impl BareWorkflows {
 }
 
 fn register(state: &mut State) -> SessionId {
-    content(state.apply(state.time(), &Command::Register { ttl: Duration::from_secs(3600) }, &mut Vec::new()))
+    content(state.apply(state.time(), &Command::Register { ttl: Duration::from_hours(1) }, &mut Vec::new()))
 }
 
 fn submission(words: &Words) -> Operation {

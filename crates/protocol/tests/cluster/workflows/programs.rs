@@ -90,7 +90,7 @@ impl Program {
     fn order() -> Self {
         let steps = [
             Instruction { has_undo: true, ..Instruction::new("charge", Action::Run) },
-            Instruction::new("approval", Action::Signal(Duration::from_secs(3600))),
+            Instruction::new("approval", Action::Signal(Duration::from_hours(1))),
             Instruction::new("pack", Action::Children(vec![workflow("parcel"); 2])),
             Instruction::new("rest", Action::Sleep(Duration::from_secs(1))),
             Instruction::new("ship", Action::Run),

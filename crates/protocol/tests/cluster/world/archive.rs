@@ -53,7 +53,7 @@ impl World {
     pub(super) fn start_archiver(&mut self, at: usize) {
         let (host, is_wanted) = (&mut self.hosts[at], self.options.has_archive);
         let settings =
-            ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
+            ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_hours(24), bytes: 1 << 30 };
         let (id, disk) = (host.id, host.disk.archive.clone());
         if let Some(machines) = host.machines.as_mut().filter(|_| is_wanted)
             && let Some(replica) = &mut machines.replica

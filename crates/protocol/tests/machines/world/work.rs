@@ -1,5 +1,7 @@
 //! Random client calls, and the checks of their results.
 
+use std::assert_matches;
+
 use super::*;
 
 impl World {
@@ -70,10 +72,7 @@ impl World {
             }
             (Call::Put(key), Err(error)) if is_certain(&error) => {
                 let answer = self.log.state.query(&Query::Get(key.clone()));
-                assert!(
-                    matches!(answer, Answer::Value { found: None, .. }),
-                    "{key} was certainly not written: {error}"
-                );
+                assert_matches!(answer, Answer::Value { found: None, .. }, "{key} was certainly not written: {error}");
             }
             (Call::Submit(specs), Ok(Answer::Submitted(tasks))) => {
                 assert_eq!(specs.len(), tasks.len());

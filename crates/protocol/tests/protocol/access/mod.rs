@@ -3,6 +3,7 @@
 mod jobs;
 mod teams;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -346,7 +347,7 @@ fn a_prefix_also_holds_for_the_sessions_to_which_a_client_attaches_something() {
     }
     for key in ["while-", "while-videos", "while-s42-0123"] {
         let judged = judged(Operation::Submit(vec![task(key.into())]));
-        assert!(matches!(judged, Err(Forbidden::Name { .. })), "{key} names no session: {judged:?}");
+        assert_matches!(judged, Err(Forbidden::Name { .. }), "{key} names no session: {judged:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of two teams in one state: the changes that a client causes, and the names that it sees.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tenure_protocol::access::*;
@@ -55,7 +56,7 @@ fn names() -> Vec<String> {
 }
 
 const OWN: [&str; 3] = ["m/", "m/1", "m/2"];
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[test]
 fn a_prefix_does_not_reach_the_keys_of_tenure_by_chance() {
@@ -85,7 +86,7 @@ fn the_once_keys_of_others_are_neither_shown_nor_taken() {
     });
     assert_eq!(shown, [keys[0], keys[1], "(hidden)", "(hidden)"]);
     let (outcome, _) = read(&state, &team("a/"), Query::TaskOutcome { task: TaskId(3), waits: true });
-    assert!(matches!(outcome, Answer::TaskOutcome(it) if it.view.once_key.as_deref() == Some("(hidden)")));
+    assert_matches!(outcome, Answer::TaskOutcome(it) if it.view.once_key.as_deref() == Some("(hidden)"));
 
     let submit =
         |key| judge(&team("schedule/"), AccessRequest::Write(&Operation::Submit(vec![task("schedule/job", key)])));
@@ -107,7 +108,7 @@ fn a_once_key_finds_only_a_task_of_the_team() {
     let own = team("a/");
     let (mut reading, _) = CheckedRead::begin(&own, Query::NewestWithKey("a/foreign".into())).unwrap();
     let expired = Answer::Found { tasks: Vec::new(), tenants: [].into(), next: Some(TaskId(4)) };
-    assert!(matches!(reading.take(expired), Some(Answer::Found { next: None, .. })));
+    assert_matches!(reading.take(expired), Some(Answer::Found { next: None, .. }));
 }
 
 #[test]
@@ -203,7 +204,7 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
     let state = state_after([Operation::Submit(vec![TaskSpec::new("a/x", "in"), TaskSpec::new("b/x", "in")])]);
     let query = |search| Query::SearchTasks { search: Box::new(search), range: TaskRange::Before(None), limit: 1 };
     let (own, _) = read(&state, &team("a/"), query(TaskSearch::default()));
-    assert!(matches!(&own, Answer::Found { tasks, next: None, .. } if tasks[0].kind == "a/x"), "{own:?}");
+    assert_matches!(&own, Answer::Found { tasks, next: None, .. } if tasks[0].kind == "a/x");
     for (job, schedule) in [(Some("b/frames".to_owned()), None), (None, Some("b/nightly".to_owned()))] {
         assert!(
             CheckedRead::begin(
@@ -278,7 +279,7 @@ fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
     let seen_by = |access: Access| {
         let (mut reading, _) =
             CheckedRead::begin(&access, Query::TaskHistory(Box::new(HistorySearch::new(9)))).unwrap();
-        assert!(matches!(reading.query(), Query::TaskHistory(search) if search.prefix == access.prefix));
+        assert_matches!(reading.query(), Query::TaskHistory(search) if search.prefix == access.prefix);
         let page = HistoryPage::new(vec![task("a/job"), task("b/job")], Vec::new(), None);
         HistoryPage::try_from(reading.take(Answer::TaskHistory(Box::new(page))).unwrap()).unwrap().tasks
     };

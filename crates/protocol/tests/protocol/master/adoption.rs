@@ -10,7 +10,7 @@ fn the_wait_for_a_survivor_follows_the_profile_and_the_number_of_workers() {
         let (mut bench, task) = with_survivor(nodes);
         bench.mastership = Mastership::new(OWN, profile);
         bench.begin(2);
-        bench.wait(Duration::from_secs(60));
+        bench.wait(Duration::from_mins(1));
         for second in 0..=seconds + 1 {
             bench.evidence(B);
             bench.settle();
@@ -40,8 +40,8 @@ fn with_survivor(nodes: u64) -> (Bench, TaskId) {
         bench.hello_offering(node, Offer::from(WorkerOffer { slots, kinds, ..WorkerOffer::default() }), &[]);
         bench.settle();
     }
-    let mut task = TaskDefinition::from(TaskSpec { timeout: Duration::from_secs(600), ..echo() });
-    task.options.survive_outage = Duration::from_secs(600);
+    let mut task = TaskDefinition::from(TaskSpec { timeout: Duration::from_mins(10), ..echo() });
+    task.options.survive_outage = Duration::from_mins(10);
     let Answer::Submitted(submitted) = bench.operate(Operation::submit(vec![task])) else { panic!("it was refused") };
     bench.settle();
     (bench, submitted[0].task)

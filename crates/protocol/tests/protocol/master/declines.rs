@@ -1,5 +1,7 @@
 //! Tests of the placement of tasks that workers have declined (D54).
 
+use std::assert_matches;
+
 use tenure_state::{Suspension, WorkerOffer};
 
 use super::*;
@@ -31,7 +33,7 @@ impl Bench {
     /// Pauses a task, and lets time pass until its next attempt. Returns the worker that has paused it.
     fn pause_until_granted(&mut self, task: TaskId, workers: &[NodeId]) -> NodeId {
         let node = self.end_with(task, Outcome::Suspended(Suspension::pause("", "the input does not fit")));
-        let end = self.now + Duration::from_secs(120);
+        let end = self.now + Duration::from_mins(2);
         while !self.is_granted(task) {
             assert!(self.now < end, "the pause has not ended");
             self.live(workers, LAN.renewal);
@@ -53,7 +55,7 @@ fn a_declined_task_waits_for_a_busy_worker_even_if_it_may_run_only_once() {
     let mut bench = bench_with(&[(B, 1), (C, 1)]);
     let (other, task) = (bench.start(echo()), bench.start(once()));
     bench.end_with(task, declined(false));
-    assert!(matches!(bench.state.task_state(task), Some(TaskState::Pending { .. })));
+    assert_matches!(bench.state.task_state(task), Some(TaskState::Pending { .. }));
     let freed = bench.end_with(other, done());
     assert_eq!(bench.grant(task).0, freed);
 }
@@ -68,7 +70,7 @@ fn a_declined_task_fails_when_the_last_other_worker_has_left() {
     bench.commit(&[Command::Master(MasterCommand::EndNode { session, begun })]);
     bench.settle();
     assert_eq!(bench.end_with(task, declined(false)), declining);
-    assert!(matches!(bench.state.task_state(task), Some(TaskState::Failed { .. })));
+    assert_matches!(bench.state.task_state(task), Some(TaskState::Failed { .. }));
 }
 
 #[test]

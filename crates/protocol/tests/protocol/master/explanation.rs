@@ -1,5 +1,7 @@
 //! Tests of the reasons why tasks wait.
 
+use std::assert_matches;
+
 use tenure_protocol::access::{Access, ClientRole};
 use tenure_protocol::waits::{HoldCode, TaskWait, Unfit, WaitEnd};
 use tenure_state::{Query, When};
@@ -24,12 +26,12 @@ fn a_task_behind_an_earmark_names_the_large_task_and_that_one_the_attempt() {
 fn the_workers_are_judged_for_a_task_that_is_not_due_with_and_without_a_master() {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 1)]);
     let mut tasks = vec![asking(("cpus", 2), 0); 2];
-    tasks.iter_mut().for_each(|task| task.plan.start = Some(When::In(Duration::from_secs(60))));
+    tasks.iter_mut().for_each(|task| task.plan.start = Some(When::In(Duration::from_mins(1))));
     tasks[1].spec.needs.insert("zone".into(), "moon".into());
     bench.operate(Operation::submit(tasks));
     let waits = [1, 2].map(|id| bench.why(TaskId(id)));
     assert_eq!(reasons(&waits[0]), [None, Some(Unfit::TOO_SMALL)]);
-    assert!(matches!(&waits[0].holds[..], [hold] if hold.code == HoldCode::PLAN && hold.end.time.is_some()));
+    assert_matches!(&waits[0].holds[..], [hold] if hold.code == HoldCode::PLAN && hold.end.time.is_some());
     assert!(waits[1].fits_nowhere() && waits[1].workers[0].missing_labels.contains_key("zone"));
     let by_offers = waits.map(|wait| tenure_state::with_fields!(TaskWait { is_from_master: false, ..wait })).to_vec();
     assert_eq!(bench.state.query(&Query::Waits(vec![TaskId(1), TaskId(2)])), Answer::Waits(by_offers));

@@ -1,5 +1,7 @@
 //! Tests of tasks that have failed or whose workers have died: on which workers they run next.
 
+use std::assert_matches;
+
 use tenure_protocol::master::inspection::TIMEOUT;
 use tenure_state::{
     Failing, GpuOffer, GpuSet, Limit, LimitOperation, LiveTask, PolicyChoices, Query, TaskDefinition, TaskLimits,
@@ -190,7 +192,7 @@ fn a_retry_goes_to_the_same_node_at_once_if_no_other_one_can_run_it() {
         assert_eq!(bench.finish(task, failed()), B);
     }
     bench.finish(task, done());
-    assert!(matches!(bench.state.task_state(task), Some(TaskState::Done { .. })));
+    assert_matches!(bench.state.task_state(task), Some(TaskState::Done { .. }));
 }
 
 /// Submits `count` tasks one after the other and runs them; on `sick` they fail. Returns how many attempts ran there.
@@ -211,7 +213,7 @@ fn run_tasks_of(submitter: Option<&str>, bench: &mut Bench, count: usize, spec: 
             on_sick += usize::from(is_sick);
             bench.finish(task, if is_sick { failed() } else { done() });
         }
-        assert!(matches!(bench.state.task_state(task), Some(TaskState::Done { .. })));
+        assert_matches!(bench.state.task_state(task), Some(TaskState::Done { .. }));
     }
     on_sick
 }
@@ -412,7 +414,7 @@ fn of_the_tasks_that_ran_where_workers_died_only_the_culprit_fails() {
             bench.live(&[B, C], Duration::from_secs(1));
         }
     }
-    assert!(matches!(bench.state.task_state(culprit), Some(TaskState::Failed { .. })));
+    assert_matches!(bench.state.task_state(culprit), Some(TaskState::Failed { .. }));
     assert!((3..=6).contains(&deaths), "{deaths} workers died");
     for _ in 0..20 {
         bench.live(&[B, C], TIMEOUT / 5);
@@ -424,7 +426,7 @@ fn of_the_tasks_that_ran_where_workers_died_only_the_culprit_fails() {
     }
     for task in tasks.into_iter().filter(|&task| task != culprit) {
         let Answer::Task(view) = bench.state.query(&Query::Task(task)) else { panic!("it is kept") };
-        assert!(matches!(view.state, TaskState::Done { .. }), "{task} is innocent: {view:?}");
+        assert_matches!(view.state, TaskState::Done { .. }, "{task} is innocent: {view:?}");
     }
 }
 

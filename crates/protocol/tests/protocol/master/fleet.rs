@@ -1,5 +1,7 @@
 //! Tests of the sessions and offers of very many nodes.
 
+use std::assert_matches;
+
 use tenure_protocol::master::inspection::node_ttl;
 use tenure_protocol::wire;
 use tenure_state::bounds::{MAX_NODES, MAX_TTL};
@@ -46,7 +48,7 @@ fn the_time_to_live_follows_the_number_of_nodes_and_no_deadline_falls() {
         bench.settle();
         let session: NodeSession = bench.state.master_view(bench.epoch).nodes.remove(0);
         assert_eq!((session.session, session.ttl), (id, LAN.session * factor), "{nodes} nodes");
-        assert!(matches!(bench.said().last(), Some((B, ToWorker::Welcome { ttl, .. })) if *ttl == session.ttl));
+        assert_matches!(bench.said().last(), Some((B, ToWorker::Welcome { ttl, .. })) if *ttl == session.ttl);
         assert!(std::mem::replace(&mut deadline, session.deadline) <= session.deadline);
     }
 }

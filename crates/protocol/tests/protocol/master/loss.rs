@@ -1,5 +1,7 @@
 //! Tests of evidence and proof of a worker's death, and of the attempts that they take back.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -33,7 +35,7 @@ fn proof_of_death_ends_all_attempts_of_a_run_at_once() {
     assert_eq!(releases(&commands), [(twice, ReleaseCause::Evidence)]);
     bench.commit(&commands);
     assert!(!bench.is_granted(twice) && !bench.is_granted(single));
-    assert!(matches!(bench.state.task_state(single), Some(TaskState::Lost { .. })));
+    assert_matches!(bench.state.task_state(single), Some(TaskState::Lost { .. }));
     bench.proposed();
     bench.step(Input::Proof { session });
     assert_eq!(bench.proposed(), [], "it is over already");

@@ -1,5 +1,7 @@
 //! Tests of the placement of tasks on workers.
 
+use std::assert_matches;
+
 use tenure_state::{TaskLimits, TaskPlan};
 
 use super::*;
@@ -126,7 +128,7 @@ fn nothing_is_dispatched_before_its_grant_is_applied() {
     let mut bench = Bench::with_workers(&[(B, 1)]);
     let task = bench.submit(echo());
     let commands = bench.proposed();
-    assert!(matches!(commands[..], [Command::Master(MasterCommand::Assign { .. })]));
+    assert_matches!(commands[..], [Command::Master(MasterCommand::Assign { .. })]);
     assert_eq!(bench.dispatched(), []);
     bench.wait(LAN.heartbeat);
     assert_eq!(bench.proposed(), [], "and nothing is proposed twice");
@@ -494,7 +496,7 @@ fn a_later_attempt_is_neither_prefetched_nor_starved() {
 #[test]
 fn a_task_whose_grant_counts_as_its_start_waits_for_a_slot() {
     let limits = TaskLimits { one_per: Some("customer-17".into()), ..TaskLimits::default() };
-    let deadline = Some(tenure_state::When::In(Duration::from_secs(60)));
+    let deadline = Some(tenure_state::When::In(Duration::from_mins(1)));
     for (spec, plan) in [
         (once(), None),
         (echo(), Some(TaskPlan { limits, ..TaskPlan::default() })),

@@ -1,5 +1,7 @@
 //! Tests of reconciliation: the attempts that a worker holds are compared with its grants in the log.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -47,7 +49,7 @@ fn what_was_not_dispatched_on_this_link_is_dispatched_again_and_not_taken_back()
     bench.hello(B, 2, &[first]);
     assert_eq!(bench.dispatched(), [], "nor before it knows that its session lives");
     let commands = bench.proposed();
-    assert!(matches!(commands[..], [Command::Renew { .. }]), "{commands:?}");
+    assert_matches!(commands[..], [Command::Renew { .. }]);
     bench.commit(&commands);
     assert_eq!(bench.dispatched(), [(B, tasks[1])]);
     assert_eq!(bench.proposed(), []);

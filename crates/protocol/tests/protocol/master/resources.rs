@@ -1,5 +1,6 @@
 //! Tests of the placement by resources. The scripts of the rules M1 to M5 show whole nodes.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 
 use tenure_state::{
@@ -84,7 +85,7 @@ fn ten_thousand_tasks_of_several_sizes_all_run_within_the_offers() {
     let cpus = |id: u64| 1 + id % 5;
     for first in (1..=10_000).step_by(1_000) {
         let tasks = (first..first + 1_000).map(|id| asking(("cpus", cpus(id)), 0)).collect();
-        assert!(matches!(bench.operate(Operation::submit(tasks)), Answer::Submitted(_)));
+        assert_matches!(bench.operate(Operation::submit(tasks)), Answer::Submitted(_));
     }
     bench.settle();
     let mut running: VecDeque<(NodeId, TaskId)> = VecDeque::new();
@@ -105,7 +106,7 @@ fn a_task_that_has_waited_for_a_month_is_not_overtaken_and_starts() {
     let [first, large, small] = [3, 4, 1].map(|cpus| bench.ask(("cpus", cpus), 0));
     for _ in 0..31 {
         // A tick before the hello would end the worker's session.
-        bench.now = bench.now + Duration::from_secs(24 * 3600);
+        bench.now = bench.now + Duration::from_hours(24);
         bench.hello_with(B, &[("cpus", 4)]);
         assert_eq!([first, large, small].map(|task| bench.worker(task)), [Some(B), None, None]);
     }

@@ -1,5 +1,7 @@
 //! Tests of results: each is judged once. Also tests of dispatches that find no room on a link.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -170,8 +172,9 @@ fn no_result_waits_behind_what_takes_its_right_away() {
     bench.evidence(B);
     bench.settle();
     for task in of_b {
-        assert!(
-            matches!(bench.state.task_state(task), Some(TaskState::Done { .. })),
+        assert_matches!(
+            bench.state.task_state(task),
+            Some(TaskState::Done { .. }),
             "{:?}",
             bench.state.task_state(task)
         );

@@ -1,5 +1,7 @@
 //! Tests of worker sessions: hello, renewal, expiry and goodbye.
 
+use std::assert_matches;
+
 use tenure_protocol::master::inspection::{READ_MAX, has_unread_tasks};
 
 use super::*;
@@ -25,7 +27,7 @@ fn a_worker_that_says_hello_is_welcome_when_its_session_is_in_the_log() {
     bench.hello(B, 1, &[]);
     assert_eq!(bench.said(), []);
     let commands = bench.proposed();
-    assert!(matches!(commands[..], [Command::Master(MasterCommand::OpenNode { node: B, .. })]), "{commands:?}");
+    assert_matches!(commands[..], [Command::Master(MasterCommand::OpenNode { node: B, .. })]);
     bench.now = bench.now + 5 * MS;
     bench.commit(&commands);
     let session = bench.session(B);
@@ -52,8 +54,8 @@ fn renewals_are_gathered_for_a_heartbeat_and_count_when_the_replica_confirms_the
     assert_eq!(bench.said(), []);
     bench.confirm_renewals();
     let welcomed = bench.said();
-    assert!(
-        matches!(welcomed[..], [(B, ToWorker::Welcome { sent: first, .. }), (C, ToWorker::Welcome { .. })] if first == sent)
+    assert_matches!(
+        welcomed[..], [(B, ToWorker::Welcome { sent: first, .. }), (C, ToWorker::Welcome { .. })] if first == sent
     );
 }
 
@@ -76,7 +78,7 @@ fn a_renewal_is_not_answered_by_an_entry_or_a_confirmation_that_is_older_than_it
     assert_eq!(bench.said(), []);
     bench.renewals = newer;
     bench.confirm_renewals();
-    assert!(matches!(bench.said()[..], [(B, ToWorker::Welcome { sent, .. })] if sent == bench.now));
+    assert_matches!(bench.said()[..], [(B, ToWorker::Welcome { sent, .. })] if sent == bench.now);
 }
 
 #[test]
@@ -113,7 +115,7 @@ fn what_is_heard_in_time_does_not_expire_in_the_same_entry() {
     bench.renew(B, &[], 0);
     bench.wait(2 * LAN.heartbeat);
     let commands = bench.proposed();
-    assert!(matches!(commands[0], Command::Renew { .. }), "{commands:?}");
+    assert_matches!(commands[0], Command::Renew { .. }, "{commands:?}");
     bench.commit(&commands);
     bench.session(B);
 }
@@ -165,7 +167,7 @@ fn an_offer_that_no_session_can_have_is_refused_at_once() {
     bench.said();
     let kinds = (0..100_000).map(|kind| format!("kind-{kind}")).collect();
     bench.hello_offering(B, Offer { kinds, ..offer() }, &[]);
-    assert!(matches!(bench.said()[..], [(B, ToWorker::Refused { .. })]));
+    assert_matches!(bench.said()[..], [(B, ToWorker::Refused { .. })]);
     assert_eq!(bench.proposed(), []);
 }
 

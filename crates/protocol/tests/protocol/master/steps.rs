@@ -44,7 +44,7 @@ fn a_sleeper_leaves_its_slot_and_is_placed_when_it_wakes() {
 
     let step = |action| Operation::Step { task: sleeper, name: "go".into(), action };
     let fence = bench.grant(sleeper).1.fence;
-    bench.operate(step(StepAction::AwaitSignal { fence, until: When::In(Duration::from_secs(60)) }));
+    bench.operate(step(StepAction::AwaitSignal { fence, until: When::In(Duration::from_mins(1)) }));
     report(&mut bench, sleeper, suspended());
     report(&mut bench, other, done());
     assert!(!bench.is_granted(sleeper));

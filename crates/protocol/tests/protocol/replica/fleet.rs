@@ -260,4 +260,4 @@ impl Fleet {
 
 /// A client outside of the cluster.
 pub(super) const CLIENT: NodeId = NodeId(99);
-pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_hours(1);

@@ -1,5 +1,7 @@
 //! Tests of entries that an errand applies.
 
+use std::assert_matches;
+
 use tenure_protocol::consensus::{Append, Message};
 use tenure_protocol::durable::{Entry, Payload};
 use tenure_protocol::effects::Event;
@@ -22,7 +24,7 @@ fn with_owner() -> (Alone, SessionId) {
     for seq in 1..=100 {
         let put = Put { owner: Some(owner), ..Put::new(format!("k/{seq}"), "v") };
         let answer = alone.ask(2, write(owner, seq, Operation::Put(put)));
-        assert!(matches!(answer, Some(Answer::Written(_))), "an ordinary entry needs no errand: {answer:?}");
+        assert_matches!(answer, Some(Answer::Written(_)), "an ordinary entry needs no errand: {answer:?}");
     }
     (alone, owner)
 }

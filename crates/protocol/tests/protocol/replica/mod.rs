@@ -10,6 +10,7 @@ mod restoration;
 mod upgrade;
 mod voters;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ impl Alone {
 
     /// Registers a client with request 1.
     fn open_session(&mut self) -> SessionId {
-        let ttl = Duration::from_secs(600);
+        let ttl = Duration::from_mins(10);
         let answer = self.ask(1, RequestBody::Register { ttl });
         let Some(Answer::Registered(session)) = answer else { panic!("a session opens: {answer:?}") };
         session
@@ -123,7 +124,7 @@ impl Alone {
 
     /// Opens the session of a node with this number of slots, or changes the number. Returns the responses to clients.
     fn open_node(&mut self, node: NodeId, slots: u32) -> Vec<Response> {
-        let (epoch, ttl) = (self.replica.consensus().epoch(), Duration::from_secs(600));
+        let (epoch, ttl) = (self.replica.consensus().epoch(), Duration::from_mins(10));
         let offer = tenure_state::Offer { slots, ..newest_offer() };
         let open = MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl };
         self.step(Input::Propose { epoch, commands: vec![Command::Master(open)] })
@@ -159,7 +160,7 @@ fn a_task_is_granted_in_the_entry_that_records_it() {
     let before = alone.replica.consensus().last().index;
     alone.step(Input::Placed { epoch, commands: vec![Command::Master(grant)] });
     assert_eq!(alone.replica.consensus().applied(), before.next(), "one entry");
-    assert!(matches!(alone.replica.state().task_state(TaskId(1)), Some(TaskState::Assigned { .. })));
+    assert_matches!(alone.replica.state().task_state(TaskId(1)), Some(TaskState::Assigned { .. }));
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn the_master_answers_why_a_bounded_number_of_tasks_wait() {
     for number in 1..20 {
         assert_eq!(alone.ask(number, read(1)), Some(Answer::Waits(vec![of_master()])));
     }
-    assert!(matches!(alone.ask(20, read(TaskWait::MAX_TASKS + 1)), Some(Answer::Refused(_))));
+    assert_matches!(alone.ask(20, read(TaskWait::MAX_TASKS + 1)), Some(Answer::Refused(_)));
 }
 
 fn of_master() -> TaskWait {
@@ -189,7 +190,7 @@ fn a_master_that_says_nothing_delays_an_entry_for_a_moment_only() {
     alone.replica.step(alone.now, Input::Request { from: NodeId(9), request }, &mut Effects::new());
     let due = alone.replica.next_deadline().since(alone.now);
     alone.pass(due);
-    assert!(matches!(alone.replica.state().task_state(TaskId(1)), Some(TaskState::Pending { .. })));
+    assert_matches!(alone.replica.state().task_state(TaskId(1)), Some(TaskState::Pending { .. }));
 }
 
 #[test]
@@ -240,7 +241,7 @@ fn a_question_about_what_no_name_can_be_is_not_held() {
     let right = RightId { kind: RightKind::Election, name: "x".repeat(1 << 20).into() };
     let query = Query::AwaitRight { right, after: Revision(0) };
     let answer = alone.ask(2, RequestBody::Read { query, consistency: Consistency::Linearizable });
-    assert!(matches!(answer, Some(Answer::Refused(Refused::TooLarge { .. }))), "{answer:?}");
+    assert_matches!(answer, Some(Answer::Refused(Refused::TooLarge { .. })));
 }
 
 #[test]
@@ -260,7 +261,7 @@ fn a_nodes_session_is_renewed_by_its_master_alone() {
 fn a_worker_with_a_join_token_sends_requests_only_under_its_own_session() {
     let mut alone = Alone::new();
     let other = alone.open_session();
-    let (hash, ttl, epoch) = (TokenHash([1; 32]), Duration::from_secs(600), alone.replica.consensus().epoch());
+    let (hash, ttl, epoch) = (TokenHash([1; 32]), Duration::from_mins(10), alone.replica.consensus().epoch());
     let join = Join { node: NodeId(9), key: WorkerKey([9; 32]), name: "w".into(), token: Some(hash), at: 1 };
     let joining = [Operation::CreateJoinToken(NewJoinToken { hash, ttl }), Operation::Join(join)];
     let joining = (1..).zip(joining).map(|(seq, operation)| Command::Client {
@@ -282,7 +283,7 @@ fn a_worker_with_a_join_token_sends_requests_only_under_its_own_session() {
     assert!(alone.replica.state().has_answered(other, Seq(1)), "the other client may still need the reply");
     let Some(Answer::Registered(own)) = alone.ask(4, RequestBody::Register { ttl }) else { panic!("no session") };
     let written = alone.ask(5, write(own));
-    assert!(matches!(written, Some(Answer::Written(_))), "{written:?}");
+    assert_matches!(written, Some(Answer::Written(_)));
 }
 
 #[test]
@@ -316,7 +317,7 @@ fn what_stands_behind_a_decision_without_room_does_not_overtake_it() {
         alone.step(Input::Persisted { seq: batch.seq });
     }
     let state = alone.replica.state().task_state(TaskId(1));
-    assert!(matches!(state, Some(TaskState::Assigned { .. })), "nothing took its right away: {state:?}");
+    assert_matches!(state, Some(TaskState::Assigned { .. }), "nothing took its right away: {state:?}");
 }
 
 #[test]
@@ -351,14 +352,14 @@ fn a_query_for_an_outcome_waits_only_if_it_says_so() {
     let task = TaskId(1);
     let read =
         |waits| RequestBody::Read { query: Query::TaskOutcome { task, waits }, consistency: Consistency::Linearizable };
-    assert!(matches!(alone.ask(3, read(false)), Some(Answer::TaskOutcome(now)) if !now.view.state.is_final()));
+    assert_matches!(alone.ask(3, read(false)), Some(Answer::TaskOutcome(now)) if !now.view.state.is_final());
     assert_eq!(alone.ask(4, read(true)), None);
 
     let body = write(2, Operation::Cancel { task, reason: String::new() });
     let request = Request { origin: Origin { node: NodeId(9), number: 5, turn: 0 }, forwarded: false, body };
     let responses = alone.step(Input::Request { from: NodeId(9), request });
     let woken = responses.into_iter().find(|response| response.origin.number == 4).map(|response| response.result);
-    assert!(matches!(woken, Some(Ok(Answer::TaskOutcome(end))) if end.view.state.is_final()));
+    assert_matches!(woken, Some(Ok(Answer::TaskOutcome(end))) if end.view.state.is_final());
 }
 
 #[test]
@@ -445,7 +446,7 @@ fn a_waiting_watch_needs_no_history() {
         assert_eq!(alone.write(session, number, large_write()).len(), 1, "only the writer is answered");
     }
     let late = alone.ask(20, watch("busy", begin));
-    assert!(matches!(late, Some(Answer::Refused(Refused::Compacted { .. }))), "the history begins later");
+    assert_matches!(late, Some(Answer::Refused(Refused::Compacted { .. })), "the history begins later");
 
     let answers = alone.write(session, 21, Operation::Put(Put::new("quiet/a", "v")));
     let [(21, _), (2, answer)] = &answers[..] else { panic!("both are answered: {answers:?}") };
@@ -502,7 +503,7 @@ fn a_watch_from_before_the_history_continues_if_its_prefix_has_not_changed_since
     let (keys, next) = told(&alone.ask(20, watch("quiet/", after)).expect("the history has moved on"));
     assert_eq!((keys, next), (vec![], alone.replica.state().revision()));
     let missed = alone.ask(21, watch("quiet/", begin));
-    assert!(matches!(missed, Some(Answer::Refused(Refused::Compacted { .. }))), "{missed:?}");
+    assert_matches!(missed, Some(Answer::Refused(Refused::Compacted { .. })));
 }
 
 #[test]
@@ -552,7 +553,7 @@ fn a_watch_from_before_the_history_is_told_so() {
     assert_eq!(answer, Some(Answer::Refused(Refused::Compacted { oldest: Revision(50) })));
     assert_eq!(alone.ask(3, watch("", Revision(50))), None, "a node that is behind waits");
     let long = watch(&"k".repeat(tenure_state::bounds::MAX_KEY + 1), Revision(50));
-    assert!(matches!(alone.ask(4, long), Some(Answer::Refused(Refused::TooLarge { .. }))));
+    assert_matches!(alone.ask(4, long), Some(Answer::Refused(Refused::TooLarge { .. })));
 }
 
 #[test]

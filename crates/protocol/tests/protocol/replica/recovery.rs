@@ -1,5 +1,6 @@
 //! Tests of recovery: a cluster of three nodes is lost, except for the data of one node.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tenure_protocol::client::{Consistency, Origin, Request, RequestBody, Response};
@@ -42,7 +43,7 @@ impl Survivor {
         durable.apply(&Persist { genesis: Some(genesis), ..Persist::default() });
         let mut survivor = Self { durable, client: SessionId(0), worker: SessionId(0), seq: Seq(0) };
         survivor.append(Payload::Noop);
-        let answer = survivor.command(Command::Register { ttl: Duration::from_secs(60) });
+        let answer = survivor.command(Command::Register { ttl: Duration::from_mins(1) });
         let Answer::Registered(client) = answer else { panic!("no session: {answer:?}") };
         survivor.client = client;
         let offer = Offer { label: "n2".into(), slots: 4, ..Offer::default() };
@@ -160,7 +161,7 @@ fn everything_in_the_log_counts_and_numbers_go_on_far_above() {
     let Answer::Right(view) = recovered.read(Query::Right { right: lock, after: Fence(0) }) else { panic!("no right") };
     assert_eq!(view.holders.len(), 1, "the lock is held until its session ends by time");
     let Answer::Task(task) = recovered.read(Query::Task(often)) else { panic!("no task") };
-    assert!(matches!(task.state, TaskState::Assigned { .. }));
+    assert_matches!(task.state, TaskState::Assigned { .. });
     let roster = recovered.replica.state().roster();
     assert_eq!((roster.target, roster.voters.iter().collect::<Vec<_>>()), (3, vec![&NEW.node]));
 }
@@ -168,7 +169,7 @@ fn everything_in_the_log_counts_and_numbers_go_on_far_above() {
 #[test]
 fn clients_lose_their_sessions_at_once_and_their_rights_pass_on_only_later() {
     let mut survivor = Survivor::new();
-    let (holder, ttl) = (survivor.client, Duration::from_secs(60));
+    let (holder, ttl) = (survivor.client, Duration::from_mins(1));
     let connect = Connect { resumes: None, password: TokenHash([7; 32]), ttl, label: "zk".into(), date: UnixTime(1) };
     let answer = survivor.write(Operation::Tree(TreeOperation::Connect(connect.clone())));
     let Answer::Connected(Connection { session: waiter, .. }) = answer else { panic!("no session: {answer:?}") };
@@ -214,8 +215,8 @@ fn tasks_of_lost_nodes_go_again_and_those_that_run_once_do_not() {
     recovered.command(Command::Expire { before: ClusterTime(u64::MAX) });
     recovered.command(Command::Expire { before: ClusterTime(u64::MAX) });
     let state = |task| recovered.replica.state().task_state(task).unwrap();
-    assert!(matches!(state(often), TaskState::Pending { .. }), "{:?}", state(often));
-    assert!(matches!(state(once), TaskState::Lost { .. }), "{:?}", state(once));
+    assert_matches!(state(often), TaskState::Pending { .. }, "{:?}", state(often));
+    assert_matches!(state(once), TaskState::Lost { .. }, "{:?}", state(once));
 }
 
 #[test]
@@ -271,5 +272,5 @@ fn a_node_that_holds_nothing_cannot_be_recovered() {
     let mut survivor = Survivor::new();
     survivor.append(Payload::Commands("garbage".into()));
     let found = Remembered::of(&survivor.durable);
-    assert!(matches!(found, Err(Unrecoverable::Unreadable(_))), "{found:?}");
+    assert_matches!(found, Err(Unrecoverable::Unreadable(_)));
 }

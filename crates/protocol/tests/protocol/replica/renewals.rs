@@ -1,5 +1,7 @@
 //! Tests of the renewals and the repeated writes that a leader gets while its disk hangs.
 
+use std::assert_matches;
+
 use tenure_protocol::master::WorkerRenewal;
 use tenure_protocol::message::Body;
 use tenure_protocol::types::ClusterTime;
@@ -110,10 +112,7 @@ fn r11_a_large_write_that_is_repeated_enters_the_log_once() {
     }
     assert_eq!(node.alone.replica.consensus().last().index, before.next());
     let responses = node.alone.step(Input::Persisted { seq: node.waiting.expect("an entry waits") });
-    assert!(matches!(
-        &responses[..],
-        [Response { origin: Origin { turn: 3, .. }, result: Ok(Answer::Written(_)), .. }]
-    ));
+    assert_matches!(&responses[..], [Response { origin: Origin { turn: 3, .. }, result: Ok(Answer::Written(_)), .. }]);
 }
 
 #[test]
@@ -167,5 +166,5 @@ fn v5_a_repeated_write_that_is_too_large_keeps_the_reason_for_its_refusal() {
     }
     let responses = node.alone.step(Input::Persisted { seq: node.waiting.expect("an entry waits") });
     let results = Vec::from_iter(responses.into_iter().map(|response| response.result));
-    assert!(matches!(results[..], [Ok(Answer::Refused(Refused::TooLarge { .. }))]), "{results:?}");
+    assert_matches!(results[..], [Ok(Answer::Refused(Refused::TooLarge { .. }))]);
 }

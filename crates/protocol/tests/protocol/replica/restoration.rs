@@ -17,7 +17,7 @@ fn saved(unix_ms: u64, state: State) -> SavedState {
 fn filled() -> State {
     let mut state = State::default();
     let mut apply = |command| state.apply(ClusterTime(1), &command, &mut Vec::new());
-    let answer = apply(Command::Register { ttl: std::time::Duration::from_secs(60) });
+    let answer = apply(Command::Register { ttl: std::time::Duration::from_mins(1) });
     let Answer::Registered(session) = answer else { panic!("no session: {answer:?}") };
     let operation = Operation::Counter(CounterOperation::Add(Add { counter: "hits".into(), by: 5, once: None }));
     apply(Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation });

@@ -1,5 +1,7 @@
 //! Tests of upgrades, with replicas whose disks and links answer immediately.
 
+use std::assert_matches;
+
 use tenure_protocol::replica::inspection::needed_version;
 use tenure_protocol::wire;
 use tenure_state::{Outside, Program, RosterChange, TaskDefinition};
@@ -228,7 +230,7 @@ fn v5_a_delayed_copy_of_a_write_that_was_too_new_is_refused_after_the_upgrade() 
     assert_eq!(fleet.version(), NEXT);
 
     let answer = fleet.write_as(seq, of_the_next_release());
-    assert!(matches!(&answer, Answer::Refused(Refused::Invalid(why)) if why.contains("has risen")), "{answer:?}");
+    assert_matches!(&answer, Answer::Refused(Refused::Invalid(why)) if why.contains("has risen"));
 }
 
 /// The versions of the previous release, of this one, and of the next two.

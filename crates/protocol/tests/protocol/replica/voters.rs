@@ -1,5 +1,6 @@
 //! Tests of changes of the voters, with replicas whose disks and links answer immediately.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -146,7 +147,7 @@ impl Town {
         if !replica.consensus().is_at_work() {
             return;
         }
-        let (epoch, incarnation, ttl) = (replica.consensus().epoch(), Incarnation(1), Duration::from_secs(3600));
+        let (epoch, incarnation, ttl) = (replica.consensus().epoch(), Incarnation(1), Duration::from_hours(1));
         let lacks =
             |node: &NodeId| !self.unannounced.contains(&node.0) && replica.state().session_incarnation(*node).is_none();
         let open = |node| MasterCommand::OpenNode { node, incarnation, offer: super::newest_offer().into(), ttl };
@@ -241,7 +242,7 @@ impl Town {
 
     fn writing(&mut self, node: u64, operation: Operation) -> RequestBody {
         let session = self.session.unwrap_or_else(|| {
-            let ttl = Duration::from_secs(3600);
+            let ttl = Duration::from_hours(1);
             let Ok(Answer::Registered(session)) = self.ask(node, RequestBody::Register { ttl }) else {
                 panic!("a session opens")
             };
@@ -269,10 +270,10 @@ fn d4_a_newcomer_joins_without_a_vote_and_is_served_through_the_master() {
     assert!(status.cluster != ClusterId::NONE && status.master_fresh);
     assert_eq!(town.voters(), [1, 2, 3]);
     let put = Operation::Put(tenure_state::Put::new("k", "v"));
-    assert!(matches!(town.write(4, put), Answer::Written(_)));
+    assert_matches!(town.write(4, put), Answer::Written(_));
     for consistency in [Consistency::Linearizable, Consistency::Stale] {
         let answer = town.ask(4, RequestBody::Read { query: Query::Get("k".into()), consistency });
-        assert!(matches!(answer, Ok(Answer::Value { found: Some(_), .. })), "its own state is empty: {answer:?}");
+        assert_matches!(answer, Ok(Answer::Value { found: Some(_), .. }), "its own state is empty: {answer:?}");
     }
     assert_eq!(town.nodes[&4].state().revision().0, 0, "it holds no log");
 }
@@ -350,7 +351,7 @@ fn f27_a_voter_whose_disk_hangs_is_replaced_like_a_silent_one() {
     let victim = if leader == 3 { 2 } else { 3 };
     town.stuck.insert(victim);
     let put = Operation::Put(tenure_state::Put::new("k", "v"));
-    assert!(matches!(town.write(leader, put), Answer::Written(_)));
+    assert_matches!(town.write(leader, put), Answer::Written(_));
     let here = |town: &mut Town| match town.ask(leader, RequestBody::Read { query: Query::Roster, consistency: STALE })
     {
         Ok(Answer::Roster(view)) => view.seats.iter().any(|seat| seat.node == NodeId(victim) && seat.is_here),
@@ -502,12 +503,12 @@ fn c2_no_voter_whose_vote_is_needed_goes_right_after_others_have_died() {
         town.begin_to_ask(leader, removal);
         town.run(Duration::from_secs(3));
         let put = |key: &str| Operation::Put(tenure_state::Put::new(key, "v"));
-        assert!(matches!(town.write(leader, put("k")), Answer::Written(_)), "{count} voters");
+        assert_matches!(town.write(leader, put("k")), Answer::Written(_), "{count} voters");
         assert_eq!(town.voters().contains(&removed), is_needed, "{count} voters");
         // The removal can be revoked, and does no harm until then.
         town.change(RosterChange::Promote(NodeId(removed)));
         assert!(town.roster().excluded.is_empty());
-        assert!(matches!(town.write(leader, put("l")), Answer::Written(_)), "{count} voters");
+        assert_matches!(town.write(leader, put("l")), Answer::Written(_), "{count} voters");
     }
 }
 
@@ -600,7 +601,7 @@ fn c6_a_learner_that_was_dropped_while_it_was_cut_off_is_told_when_it_is_back() 
     assert_eq!(town.nodes[&4].status(town.now).part, Part::Outside);
     let query = Query::Get("k".into());
     let answer = town.ask(4, RequestBody::Read { query, consistency: Consistency::Linearizable });
-    assert!(matches!(answer, Ok(Answer::Value { found: None, .. })), "{answer:?}");
+    assert_matches!(answer, Ok(Answer::Value { found: None, .. }));
 }
 
 const STALE: Consistency = Consistency::Stale;

@@ -429,7 +429,7 @@ impl Drop for EndSenderOnDrop {
 const VERSION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest wait for a reply.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// The interval between two lines of the log about dropped messages, and about calls without a response.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);

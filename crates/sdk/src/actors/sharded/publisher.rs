@@ -93,6 +93,8 @@ const EVENT_OVERHEAD: usize = 256;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -107,6 +109,6 @@ mod tests {
         queue.waiting.lock().bytes = QUEUE_BYTES;
         (3..6).for_each(|event| publisher.publish(&"a".into(), &event).unwrap());
         let inputs = Vec::from_iter(queue.take());
-        assert!(matches!(inputs[..], [ShardHostInput::Published(_, Some(_)), ShardHostInput::Published(_, None)]));
+        assert_matches!(inputs[..], [ShardHostInput::Published(_, Some(_)), ShardHostInput::Published(_, None)]);
     }
 }

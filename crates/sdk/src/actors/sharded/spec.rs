@@ -96,7 +96,7 @@ impl From<String> for Sharded {
 const DEFAULTS: HostSettings = HostSettings {
     shards: 256,
     version: 0,
-    idle_timeout: Duration::from_secs(120),
+    idle_timeout: Duration::from_mins(2),
     stop_timeout: STOP_TIMEOUT,
     max_actors: 1_000_000,
 };

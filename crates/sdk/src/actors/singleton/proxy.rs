@@ -235,10 +235,10 @@ impl ProxyMessage {
 const CALLER_POLL: Duration = Duration::from_millis(100);
 
 /// The time for which messages wait for a quorum, or for a node that offers the singleton.
-const SEND_MAX: Duration = Duration::from_secs(60);
+const SEND_MAX: Duration = Duration::from_mins(1);
 
 /// The longest wait for a reply.
-const REPLY_MAX: Duration = Duration::from_secs(3600);
+const REPLY_MAX: Duration = Duration::from_hours(1);
 
 /// Pause before messages are sent to a full mailbox again.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);

@@ -178,6 +178,7 @@ fn copy_permissions(new: &fs::File, path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
@@ -190,7 +191,7 @@ mod tests {
         first.write(b"first").unwrap();
         let second = File::open(&path, Fence(12)).unwrap();
         let refused = first.write(b"late").unwrap_err();
-        assert!(matches!(refused, Error::Stale { held: Fence(7), current: Fence(12) }), "{refused}");
+        assert_matches!(refused, Error::Stale { held: Fence(7), current: Fence(12) }, "{refused}");
         assert!(first.append(b"late").unwrap_err().is_stale());
         assert!(File::open(&path, Fence(11)).unwrap_err().is_stale());
         assert_eq!(second.read().unwrap(), b"first", "opening changes nothing but the fence");
@@ -243,13 +244,13 @@ mod tests {
         file.write(b"old").unwrap();
         fs::hard_link(at("one"), at("other")).unwrap();
         for refused in [file.write(b"new"), file.append(b"new"), File::open(at("other"), Fence(0)).map(drop)] {
-            assert!(matches!(refused, Err(Error::HardLinks { links: 2, .. })), "{refused:?}");
+            assert_matches!(refused, Err(Error::HardLinks { links: 2, .. }));
         }
         assert_eq!(file.read().unwrap(), b"old");
         symlink("circle", at("circle")).unwrap();
-        assert!(matches!(File::open(at("circle"), Fence(1)), Err(Error::Io { .. })));
+        assert_matches!(File::open(at("circle"), Fence(1)), Err(Error::Io { .. }));
         let _socket = std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
-        assert!(matches!(File::open(at("socket"), Fence(1)).unwrap().write(b"new"), Err(Error::Io { .. })));
+        assert_matches!(File::open(at("socket"), Fence(1)).unwrap().write(b"new"), Err(Error::Io { .. }));
     }
 
     #[test]
@@ -291,7 +292,7 @@ mod tests {
         let path = folder.path().join("file");
         for rot in [&b"seven"[..], &[0xff, 0xfe], &[b'9'; 1000]] {
             fs::write(path.with_extension("fence"), rot).unwrap();
-            assert!(matches!(File::open(&path, Fence(u64::MAX)), Err(Error::Unreadable(_))));
+            assert_matches!(File::open(&path, Fence(u64::MAX)), Err(Error::Unreadable(_)));
         }
     }
 

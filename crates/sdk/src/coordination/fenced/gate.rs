@@ -82,6 +82,8 @@ impl Gate {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -91,7 +93,7 @@ mod tests {
         assert_eq!(gate.run("a", Fence(5), || 2).unwrap(), 2, "the same holder goes on");
         assert_eq!(gate.run("b", Fence(3), || 3).unwrap(), 3);
         let refused = gate.run("a", Fence(4), || unreachable!("a replaced holder has no effect")).unwrap_err();
-        assert!(matches!(refused, Error::Stale { held: Fence(4), current: Fence(5) }));
+        assert_matches!(refused, Error::Stale { held: Fence(4), current: Fence(5) });
     }
 
     #[test]

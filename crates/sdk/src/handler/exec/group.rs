@@ -400,7 +400,7 @@ const RESOURCE_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A duration that stands for "no timeout".
-pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+pub(super) const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 
 #[cfg(test)]
 mod tests {
@@ -431,7 +431,7 @@ mod tests {
 
     /// Runs a script that prints the id of a process that it leaves behind with its stdout, which fails the attempt.
     async fn left_behind(exec: &Exec) -> i32 {
-        let output = tokio::time::timeout(Duration::from_secs(120), run(exec)).await.expect("the command has ended");
+        let output = tokio::time::timeout(Duration::from_mins(2), run(exec)).await.expect("the command has ended");
         let error = output.unwrap_err();
         assert!(error.is_retryable() && error.message().starts_with("the output is cut"), "{error}");
         let stdout = Report::parse(&error.into_output()).unwrap().stdout;

@@ -233,4 +233,4 @@ impl Program {
 const PAUSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Time of one wait for output.
-const OUTPUT_WAIT: Duration = Duration::from_secs(60);
+const OUTPUT_WAIT: Duration = Duration::from_mins(1);

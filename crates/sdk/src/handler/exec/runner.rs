@@ -20,6 +20,7 @@
 //! * If the machine is out of processes, threads, memory or file descriptors, the attempt is declined.
 
 use std::io;
+use std::mem::DropGuard;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -114,7 +115,7 @@ impl CommandRunner {
 
         // Dropping this future kills the command. If the command holds resources, its Tokio task is not aborted: it
         // keeps `io.hold`, and so the resources, until the killed processes have ended.
-        let _kill = OnDrop(move || if holds_resources { dropped.cancel() } else { handle.abort() });
+        let _kill = DropGuard::new((), move |()| if holds_resources { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
             ended = &mut work => ended,
             grace = stop => {
@@ -168,7 +169,7 @@ impl CommandRunner {
         let permit = self.starts.acquire().await;
         let (runner, abort) = (self.clone(), Abort::default());
         let handle = abort.clone();
-        let _abort = OnDrop(move || handle.abort());
+        let _abort = DropGuard::new((), move |()| handle.abort());
         let mut start = try_spawn_blocking(move || runner.launch(&exec, command, has_resources, &log, abort))?;
         if let Ok(started) = timeout(SLOW_START, &mut start).await {
             return started?;
@@ -324,15 +325,6 @@ pub(super) async fn paced<T>(step: impl Future<Output = Result<T, TaskError>>) -
     tracing::warn!("a command is left to other workers: {error}");
     tokio::time::sleep(DECLINE_PAUSE).await;
     Err(error)
-}
-
-/// A function that is called when this value is dropped.
-struct OnDrop<F: Fn()>(F);
-
-impl<F: Fn()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        self.0();
-    }
 }
 
 /// Number of commands that start concurrently, not counting slow starts. It keeps the number of threads small.

@@ -227,7 +227,7 @@ mod tests {
                     tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                 }
             };
-            let settled = tokio::time::timeout(std::time::Duration::from_secs(60), settled).await;
+            let settled = tokio::time::timeout(std::time::Duration::from_mins(1), settled).await;
             assert!(result.is_err() && settled.is_ok(), "{script}");
         }
     }

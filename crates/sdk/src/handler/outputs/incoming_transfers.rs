@@ -126,7 +126,7 @@ pub(super) fn invalid(id: FileId, why: &str) -> io::Error {
 const TRANSFERS_MAX: usize = 256;
 
 /// The time without a part after which a transfer is dropped.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// The longest time for which a part waits to be written. It is well below the sender's timeout.
 const WAIT_MAX: Duration = Duration::from_secs(2);

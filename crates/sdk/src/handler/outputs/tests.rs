@@ -14,7 +14,7 @@ use super::dirs::OutputDirs;
 use super::*;
 use crate::handler::task_logs::Part;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn open() -> (TempDir, OutputStore) {
     let data = tempfile::tempdir().unwrap();

@@ -72,7 +72,7 @@ pub(super) fn for_each<R: Read>(
                 _ if is_sparse => Err(invalid("it is a sparse file; pack the files without `tar --sparse`")),
                 _ if visited_entries > ENTRIES_MAX => Err(invalid("the archive has too many files")),
                 EntryType::Directory => visit(TarEntry::Directory { name, mode, note }),
-                EntryType::Regular if name.as_os_str().is_empty() => Err(invalid("a file needs a name")),
+                EntryType::Regular if name.is_empty() => Err(invalid("a file needs a name")),
                 EntryType::Regular => {
                     visit(TarEntry::File { name, mode, note, content: EntryContent { reader: &mut entry, bytes } })
                 }

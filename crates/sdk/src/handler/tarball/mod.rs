@@ -23,12 +23,11 @@ mod staging;
 mod tests;
 mod unpack;
 
-use std::fs::{File, Metadata};
+use std::fs::{File, FileTimes, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
-
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
+use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) use self::hashing::sha256_of;
 pub use self::hashing::{HashingWriter, short_hash};
@@ -62,11 +61,7 @@ fn nanoseconds(seconds: i64, fraction: i64) -> u64 {
 
 /// Sets the modification time of a file, which need not be readable.
 fn set_modified(path: &Path, time_ns: u64) -> io::Result<()> {
-    let times = Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        last_modification: Timespec { tv_sec: (time_ns / SECOND_NS) as _, tv_nsec: (time_ns % SECOND_NS) as _ },
-    };
-    Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::empty())?)
+    std::fs::set_times(path, FileTimes::new().set_modified(UNIX_EPOCH + Duration::from_nanos(time_ns)))
 }
 
 /// Returns a time difference that a file system can represent, in nanoseconds. It is estimated from one of its

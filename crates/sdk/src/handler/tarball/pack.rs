@@ -227,7 +227,7 @@ impl PackList {
         if is_left_out(name, metadata) {
             return Ok(());
         }
-        if !name.as_os_str().is_empty() {
+        if !name.is_empty() {
             self.push(PackEntry::new(source, name, metadata))?;
         }
         if metadata.is_file() {
@@ -374,7 +374,7 @@ fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Returns the path by which messages refer to an entry.
 fn name_or<'a>(source: &'a Path, name: &'a Path) -> &'a Path {
-    if name.as_os_str().is_empty() { source } else { name }
+    if name.is_empty() { source } else { name }
 }
 
 /// The coarsest resolution of the times of files.

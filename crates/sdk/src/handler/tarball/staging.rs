@@ -187,7 +187,7 @@ impl Staging {
         let path = self.root.join(&file.name);
         let change_time = || path.symlink_metadata().ok().map(|local| nanoseconds(local.ctime(), local.ctime_nsec()));
         let Some(changed_ns) = change_time() else { return false };
-        if file.name.ancestors().any(|name| !name.as_os_str().is_empty() && self.root.join(name).is_symlink()) {
+        if file.name.ancestors().any(|name| !name.is_empty() && self.root.join(name).is_symlink()) {
             return true;
         }
         match file.note.and_then(|note| note.sent) {
@@ -466,7 +466,7 @@ fn is_abandoned(directory: &Path) -> bool {
 const LOCK: &str = "lock";
 
 /// Time within which a process locks its new staging directory.
-const CREATION_MAX: Duration = Duration::from_secs(60);
+const CREATION_MAX: Duration = Duration::from_mins(1);
 
 const READ_BITS: u32 = 0o444;
 

@@ -119,7 +119,7 @@ impl<'a> Unpacker<'a> {
                 }
                 // An archive that replaces `.` also replaces each separately sent name that it contains. That name is
                 // removed at its first entry.
-                let replaces_root = || replaced_name.as_ref().is_some_and(|replaced| replaced.as_os_str().is_empty());
+                let replaces_root = || replaced_name.as_ref().is_some_and(|replaced| replaced.is_empty());
                 if let Some(top) = name.iter().next()
                     && top_level_names.insert(top.to_owned())
                     && replaces_root()

@@ -500,7 +500,7 @@ mod tests {
 
     const ATTEMPT: Attempt = Attempt { task: TaskId(42), number: 1 };
 
-    const LONG: Duration = Duration::from_secs(60);
+    const LONG: Duration = Duration::from_mins(1);
 
     fn logs() -> TaskLogs {
         TaskLogs::start(None, LogLimits::default(), Fatal::default()).unwrap()

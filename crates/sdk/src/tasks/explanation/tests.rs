@@ -1,5 +1,7 @@
 //! Tests of the explanations: one for each kind of reason.
 
+use std::assert_matches;
+
 use tenure_protocol::waits::{Blocker, HoldCode, TaskHold, Unfit, WorkerExample, WorkerGroup};
 use tenure_protocol::{Fence, Incarnation, SessionId};
 use tenure_state::{JobCounts, Offer, Resources, StepKind, StepOutcome, StepRecord, Suspension, TaskSpec};
@@ -167,7 +169,7 @@ fn each_refusal_of_the_master_has_a_sentence_and_a_word() {
         let mut facts = answered(vec![group(Unfit::LABEL, 2), group(unfit, 1)]);
         facts.details.definition.options.resources.cpus = 2;
         let reasons = facts.reasons();
-        assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
+        assert_matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text), "{reasons:?}");
         assert_eq!(facts.placement().unwrap().workers[0].reason, word);
     }
 }
@@ -218,7 +220,7 @@ fn a_task_waits_for_its_limits() {
         waiting: 3,
     };
     let ceph = limit("ceph", Limit { at_once: Some(5), rate: None }, 5, 0);
-    let rate = Some(Rate { starts: 100, per: Duration::from_secs(60) });
+    let rate = Some(Rate { starts: 100, per: Duration::from_mins(1) });
     let mailer = limit("mailer", Limit { at_once: None, rate }, 1, 100);
     let wait = LimitWait { limits: vec![ceph, mailer], one_per: Some("customer-17".into()), running: Some(TaskId(5)) };
     facts.details.limit_wait = Some(wait.clone());
@@ -391,7 +393,7 @@ fn the_missing_amount_is_named() {
     ] {
         facts.details.definition.options.resources = asked;
         let reasons = facts.reasons();
-        assert!(matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text)), "{reasons:?}");
+        assert_matches!(said(&reasons)[..], [said] if said.0 == code && said.1.contains(text), "{reasons:?}");
     }
 }
 

@@ -2,6 +2,8 @@
 
 #![expect(dead_code, reason = "these records have no golden bytes")]
 
+use std::assert_matches;
+
 use super::*;
 use crate::dice::Dice;
 
@@ -73,7 +75,7 @@ fn an_unknown_field_is_passed_on_but_never_accepted() {
     assert_eq!(early.name, "a");
     assert_eq!(wire::decode(&bytes(&early), 100), Ok(late()));
     assert!(early.fields_since() > Version::NEWEST);
-    assert!(matches!(early.check_known(), Err(Refused::Coded(refusal)) if refusal.field == 1));
+    assert_matches!(early.check_known(), Err(Refused::Coded(refusal)) if refusal.field == 1);
 }
 
 #[test]

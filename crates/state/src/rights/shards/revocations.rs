@@ -114,4 +114,4 @@ impl Row for Revocations {
 }
 
 /// The time after which a revoked shard counts as stuck. An orderly stop takes seconds.
-const RELEASE_MAX: Duration = Duration::from_secs(60);
+const RELEASE_MAX: Duration = Duration::from_mins(1);

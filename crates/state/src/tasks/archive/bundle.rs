@@ -232,8 +232,8 @@ fn bloom_bit(kind: &str) -> u64 {
 }
 
 /// The minimum and the maximum delay between the end of a chosen retention period and the deletion of the file.
-const SLACK_MIN: Duration = Duration::from_secs(60);
-const SLACK_MAX: Duration = Duration::from_secs(3600);
+const SLACK_MIN: Duration = Duration::from_mins(1);
+const SLACK_MAX: Duration = Duration::from_hours(1);
 
 /// Memory of the entry of a bundle and its indexes, in bytes.
 const BUNDLE_BYTES: u64 = 320;

@@ -431,7 +431,7 @@ const BYTES_MIN: u64 = 64 << 10;
 const DISK_BLOCK_BYTES: u64 = 4 << 10;
 
 /// The time after which a bundle is sealed although it is not full.
-const UNSEALED_MAX: Duration = Duration::from_secs(600);
+const UNSEALED_MAX: Duration = Duration::from_mins(10);
 const UNSEALED_EAGER: Duration = Duration::from_millis(200);
 
 /// The number of bundles that are unsealed at a time, for tasks with different retention periods. Each team adds two.

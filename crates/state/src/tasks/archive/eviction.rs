@@ -331,7 +331,7 @@ fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
 pub(super) const PORTION_BYTES: u64 = 4 << 20;
 
 /// The time after which a sweep is repeated although no further tasks have finished.
-const SWEEP_PAUSE: Duration = Duration::from_secs(60);
+const SWEEP_PAUSE: Duration = Duration::from_mins(1);
 
 const CHILDREN_PER_FRAME: usize = 65_536;
 

@@ -123,4 +123,4 @@ impl Tasks {
 const BUNDLES_PER_COMMAND: usize = 16;
 
 /// The time for which the guarantee of a bundle is extended while a task depends on one of its results.
-const PIN_EXTENSION: Duration = Duration::from_secs(60);
+const PIN_EXTENSION: Duration = Duration::from_mins(1);

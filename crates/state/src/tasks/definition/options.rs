@@ -204,7 +204,7 @@ impl TaskFacts {
 }
 
 /// The longest outage that a task may ask to survive.
-const MAX_OUTAGE: Duration = Duration::from_secs(24 * 3600);
+const MAX_OUTAGE: Duration = Duration::from_hours(24);
 
 #[cfg(test)]
 mod tests {

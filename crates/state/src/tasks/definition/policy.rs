@@ -197,7 +197,7 @@ impl TaskDefinition {
 const PATIENT_RETRIES: u32 = 100;
 
 /// The longest delay between two retries of the undo task of a step, by default.
-const PATIENT_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+const PATIENT_BACKOFF_MAX: Duration = Duration::from_mins(5);
 
 #[cfg(test)]
 mod tests {

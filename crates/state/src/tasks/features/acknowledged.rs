@@ -213,4 +213,4 @@ const SPENT_BYTES: u64 = 112;
 
 /// The lifetime of a spent key of an at-least-once task: twice the minute for which clients retry a submission. If keys
 /// stayed for the whole retention period, the keys of an endless job would fill the cluster.
-pub(in crate::tasks) const SPENT_KEEP: Duration = Duration::from_secs(120);
+pub(in crate::tasks) const SPENT_KEEP: Duration = Duration::from_mins(2);

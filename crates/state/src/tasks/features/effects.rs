@@ -175,6 +175,8 @@ impl Metadata<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{State, bounds};
 
@@ -199,11 +201,12 @@ mod tests {
             bounds::MAX_BYTES - 1_000,
         );
         let [more, less] = [1_001, 100].map(|len| TaskEffect::Put { key: "k".into(), value: vec![7; len].into() });
-        assert!(matches!(perform(room, &[more]), Err(Refused::Quota(_))));
-        assert!(matches!(perform(bounds::MAX_BYTES, &[add("n", 1)]), Err(Refused::Quota(_))));
+        assert_matches!(perform(room, &[more]), Err(Refused::Quota(_)));
+        assert_matches!(perform(bounds::MAX_BYTES, &[add("n", 1)]), Err(Refused::Quota(_)));
         assert_eq!(perform(room, &[less, add("n", 1)]), Ok(()));
-        assert!(
-            matches!(perform(bounds::MAX_BYTES, &[set("k", "longer"), add("n", 1)]), Ok(())),
+        assert_matches!(
+            perform(bounds::MAX_BYTES, &[set("k", "longer"), add("n", 1)]),
+            Ok(()),
             "what is there may change"
         );
     }

@@ -685,7 +685,7 @@ impl Schedules {
 pub const MAX_TICKS: usize = 100;
 
 const EVERY_MIN: Duration = Duration::from_secs(1);
-const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+const EVERY_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// If two clocks differ by at least this many milliseconds, one of them was wrong. The Unix `cron` daemon has the same
 /// limit.

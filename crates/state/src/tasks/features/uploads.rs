@@ -89,7 +89,7 @@ pub(in crate::tasks) struct Uploads {
 
 impl Upload {
     /// The time for which an announcement keeps an upload.
-    pub const LEASE: Duration = Duration::from_secs(120);
+    pub const LEASE: Duration = Duration::from_mins(2);
 
     /// Maximum length of an upload, in bytes.
     pub const MAX_BYTES: u64 = 1 << 30;

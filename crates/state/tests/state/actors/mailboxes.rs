@@ -1,5 +1,7 @@
 //! Full mailboxes, a full cluster, and messages that kill their hosts.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_protocol::hosting::{ActorHost, BatchRun, Handled, HostInput, HostOrder};
 use tenure_state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
@@ -295,7 +297,7 @@ fn all_actors_that_await_a_task_hear_of_its_end_unless_they_are_removed() {
     let [.., wrong] = [("early", "await"), ("removed", "await"), ("wrong", "await nothing")]
         .map(|(key, body)| stage.send(key, call(body)));
     stage.work();
-    assert!(matches!(stage.reply(&wrong), ReplyState::Done(Err(ActorFailure::Refused(_)))));
+    assert_matches!(stage.reply(&wrong), ReplyState::Done(Err(ActorFailure::Refused(_))));
     stage.act(ActorAction::Remove("removed".into()));
     stage.world.client(Operation::Cancel { task: TaskId(1), reason: String::new() });
     stage.world.assert_restorable();
@@ -313,7 +315,7 @@ fn a_wait_and_the_once_key_of_a_dead_letter_outlast_a_month() {
     let dead = stage.send("b", failing.clone());
     stage.work();
     for _ in 0..45 {
-        stage.world.advance(Duration::from_secs(24 * 3600));
+        stage.world.advance(Duration::from_hours(24));
         stage.world.expire();
         stage.world.replace_client();
         stage.join(1);
@@ -352,7 +354,7 @@ fn a_failed_start_is_shown_until_a_start_succeeds_or_none_is_tried() {
     assert_eq!(stage.world.state.actor_kinds(&SetRange::new(SetPurpose::Singleton, "", 9)).len(), 1);
     let action = ActorAction::Send { key: "".into(), messages: vec![call("1")], received: vec![] };
     let send = Operation::Actors(ActorOperation { kind, action });
-    assert!(matches!(stage.world.client(send.clone()).try_into(), Ok(Sent::Accepted(_))), "it waits for the next try");
+    assert_matches!(stage.world.client(send.clone()).try_into(), Ok(Sent::Accepted(_)), "it waits for the next try");
     stage.pass(FAILED_START_KEEP);
     assert_eq!(stage.world.client(send).try_into(), Ok(Sent::NoHost));
     assert_eq!(stage.stuck(""), None);
@@ -364,7 +366,7 @@ fn after_a_restoration_a_holdover_lasts_as_long_as_the_session_of_its_host() {
     let sent = stage.send("a", call("1"));
     stage.report_first(|batch| HostWork::Release(vec![(batch.key.clone(), batch.stamp)]));
     assert_eq!(stage.stuck(""), None);
-    stage.world.advance(Duration::from_secs(60));
+    stage.world.advance(Duration::from_mins(1));
     stage.world.expire();
     assert_eq!(stage.stuck(""), Some(StuckCause::HeldOver(stage.session)));
     let state = &mut stage.world.state;
@@ -394,7 +396,7 @@ fn a_dead_letter_admits_no_more_tasks_than_a_success() {
         let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
         let offer =
             Box::new(WorkerOffer { kinds: ["a".to_owned()].into(), slots: 100, build, ..WorkerOffer::default() });
-        let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_secs(60));
+        let (node, incarnation, ttl) = (NodeId(1), Incarnation(1), Duration::from_mins(1));
         stage.world.master(MasterCommand::OpenNode { node, incarnation, offer, ttl });
         stage.world.client(limit(1));
         let plans = (0..100).map(|place| (place, plan.clone())).collect();

@@ -12,7 +12,7 @@ impl World {
 
     /// Opens a session, and makes it a member.
     fn join_set(&mut self, set: &SetId, count: u32, version: u32) -> SessionId {
-        let session = self.register(Duration::from_secs(600));
+        let session = self.register(Duration::from_mins(10));
         assert_eq!(self.shards(set, session, ShardAction::Join { count, value: "n".into(), version }), Answer::Ok);
         session
     }

@@ -1,5 +1,7 @@
 //! The spreading of shards.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::dice::Dice;
 
@@ -62,7 +64,7 @@ fn similar_keys_spread_over_the_members_since_version_12() {
 fn a_set_has_more_than_1024_members_only_since_version_8() {
     let mut world = World::at(Version::V7);
     // Single joins would check the whole state each time.
-    let register = Command::Register { ttl: Duration::from_secs(600) };
+    let register = Command::Register { ttl: Duration::from_mins(10) };
     let members = (0..1_024).map(|_| {
         let answer = world.state.apply(world.now, &register, &mut Vec::new());
         let Answer::Registered(session) = answer else { panic!("{answer:?}") };
@@ -70,9 +72,9 @@ fn a_set_has_more_than_1024_members_only_since_version_8() {
     });
     let members = members.collect();
     world.state.restore_set(&regions(), members);
-    let late = world.register(Duration::from_secs(600));
+    let late = world.register(Duration::from_mins(10));
     let join = || ShardAction::Join { count: 1, value: "n".into(), version: 0 };
-    assert!(matches!(world.shards(&regions(), late, join()), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.shards(&regions(), late, join()), Answer::Refused(Refused::Quota(_)));
     world.raise_to(Version::V8);
     assert_eq!(world.shards(&regions(), late, join()), Answer::Ok);
     world.assert_restorable();
@@ -207,7 +209,7 @@ fn a_grant_from_an_older_version_is_not_held_after_a_restoration() {
             look(world).grants().map(|(_, grant)| grant.fence).next().expect("the only member has the shard")
         },
         |world| {
-            let (right, session) = (regions().right(), world.register(Duration::from_secs(60)));
+            let (right, session) = (regions().right(), world.register(Duration::from_mins(1)));
             let claim = Claim { right, session, mode: Mode::Member, value: Bytes::new(), wait: false };
             let claimed = Claimed::try_from(world.client(Operation::Right(RightOperation::Claim(claim)))).unwrap();
             claimed.fence.expect("a group admits every member")
@@ -272,13 +274,13 @@ fn after_a_restoration_shards_wait_for_the_sessions_of_their_former_holders() {
     let mut world = World::new();
     let former = world.join_set(&regions(), 2, 0);
     world.state.succeed(NodeId(1), |last| last + LEAP);
-    world.advance(Duration::from_secs(300));
-    world.client = world.register(Duration::from_secs(3600));
+    world.advance(Duration::from_mins(5));
+    world.client = world.register(Duration::from_hours(1));
     assert_eq!(world.shards(&regions(), former, ShardAction::Leave), Answer::Refused(Refused::NoSession(former)));
     let next = world.join_set(&regions(), 2, 0);
     let held = |world: &World| look(world).grants().filter(|(member, _)| member.session == next).count();
     assert_eq!(held(&world), 0);
-    world.advance(Duration::from_secs(300));
+    world.advance(Duration::from_mins(5));
     world.expire();
     assert_eq!(held(&world), 2);
 }
@@ -289,7 +291,7 @@ fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
     let holder = world.join_set(&regions(), 6, 0);
     let stuck_after = |world: &mut World, seconds| {
         world.advance(Duration::from_secs(seconds));
-        world.client = world.register(Duration::from_secs(600));
+        world.client = world.register(Duration::from_mins(10));
         world.assert_restorable();
         world.state.stalls("reg").shards.pop().map(|stuck| (stuck.session, stuck.count, stuck.ago.as_secs()))
     };

@@ -1,5 +1,7 @@
 //! The date in the state (D16), and the dates of schedules (D11).
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::access::Access;
 
@@ -61,7 +63,7 @@ impl World {
 }
 
 fn every_minute() -> Timing {
-    Timing::Every(Duration::from_secs(60))
+    Timing::Every(Duration::from_mins(1))
 }
 
 fn cron() -> Timing {
@@ -215,10 +217,10 @@ fn a_clock_that_was_behind_leaves_no_dates_to_make_up_for() {
     assert_eq!((world.minutes(), world.skips()), (vec![1], Skips::default()));
 
     world.tell(DATE + 4 * HOUR);
-    assert!(matches!(
+    assert_matches!(
         world.set_schedule("late", cron(), Overlap::Skip, Missed::All),
         Answer::Refused(Refused::Invalid(_))
-    ));
+    );
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn a_return_affects_no_other_schedule_with_the_same_expression() {
 
 #[test]
 fn a_daily_schedule_goes_on_where_it_was_before_the_clock_was_behind() {
-    let mut world = World::scheduled(Timing::Every(Duration::from_secs(24 * 3600)), Overlap::Parallel, Missed::All);
+    let mut world = World::scheduled(Timing::Every(Duration::from_hours(24)), Overlap::Parallel, Missed::All);
     for date in [DATE + MINUTE, DATE - 240 * HOUR, DATE + HOUR] {
         world.lead(date);
     }
@@ -279,7 +281,7 @@ fn a_schedule_without_a_next_date_holds_up_no_other_and_tries_again() {
 #[test]
 fn a_thousand_schedules_take_a_few_commands() {
     let mut world = World::dated();
-    let (mut seq, session) = (Seq(0), world.register(Duration::from_secs(60)));
+    let (mut seq, session) = (Seq(0), world.register(Duration::from_mins(1)));
     for number in 0..1_000 {
         let (overlap, missed, limits) = (Overlap::Skip, Missed::Skip, TaskLimits::default());
         let schedule = Box::new(Schedule { timing: cron(), task: task(), overlap, missed, limits });
@@ -294,7 +296,7 @@ fn a_thousand_schedules_take_a_few_commands() {
 #[test]
 fn tokens_expire_by_the_date_also_those_from_version_3() {
     let mut world = World::new();
-    let (hash, ttl) = (TokenHash([1; 32]), Duration::from_secs(60));
+    let (hash, ttl) = (TokenHash([1; 32]), Duration::from_mins(1));
     let token = NewToken { name: "t".into(), hash, access: Access::all(), ttl: Some(ttl) };
     world.client(Operation::Token(TokenOperation::Create(token)));
     world.tell(DATE);

@@ -1,5 +1,6 @@
 //! The search for tasks that wait for each other (D23).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -85,7 +86,7 @@ fn a_child_is_stuck_only_behind_a_task_that_collects_the_permit_of_its_parent() 
     world.finish(holder, fence, done(""));
     assert_eq!(world.causes(), [], "the child gets the second permit");
     world.wait_for(other, Some(parent.0));
-    assert!(matches!(world.causes()[..], [DeadlockCause::Limit(_), ..]));
+    assert_matches!(world.causes()[..], [DeadlockCause::Limit(_), ..]);
 }
 
 #[test]

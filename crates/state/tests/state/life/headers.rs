@@ -1,5 +1,6 @@
 //! The headers of tasks (D31).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -43,7 +44,7 @@ fn a_member_keeps_its_first_headers_in_a_resumed_upload_and_a_retry() {
     world.client(on_job(JobAction::Open(Box::new(NewJob::new()))));
     for value in ["first", "second"] {
         let tasks = vec![JobTask::new(with_header("a", value), "")];
-        assert!(matches!(world.client(on_job(JobAction::Add { first: 1, tasks })), Answer::Jobs(_)));
+        assert_matches!(world.client(on_job(JobAction::Add { first: 1, tasks })), Answer::Jobs(_));
     }
     let fence = world.assign(TaskId(1), 1);
     world.finish(TaskId(1), fence, failed("no", false));
@@ -63,6 +64,6 @@ fn headers_are_bounded() {
         (with_header("a", &"v".repeat(MAX_HEADER_BYTES)), RefusalCode::LARGE_HEADERS),
     ] {
         let answer = world.client(Operation::submit(vec![task]));
-        assert!(matches!(&answer, Answer::Refused(Refused::Coded(refusal)) if refusal.code == code), "{answer:?}");
+        assert_matches!(&answer, Answer::Refused(Refused::Coded(refusal)) if refusal.code == code);
     }
 }

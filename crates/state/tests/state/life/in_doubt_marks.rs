@@ -10,7 +10,7 @@ impl World {
         (self.now, self.state) = (saved.time(), saved);
         self.state.assert_coherent();
         self.reload();
-        self.client = self.register(Duration::from_secs(3600));
+        self.client = self.register(Duration::from_hours(1));
     }
 
     fn succeed(&mut self) {
@@ -56,7 +56,7 @@ impl World {
 fn a_held_task_gives_its_permits_away_and_keeps_its_plan() {
     let mut world = World::dated();
     let (first, other) = (world.submit_with(once("a"), keyed()), world.submit_with(task(), keyed()));
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let later = world.submit_with(once("a"), TaskPlan { start: Some(When::In(minute)), ..TaskPlan::default() });
     world.succeed();
     world.succeed();

@@ -1,5 +1,7 @@
 //! The options of tasks, as they are given and as earlier releases write them.
 
+use std::assert_matches;
+
 use super::*;
 
 fn of_tenant(tenant: &str) -> Options {
@@ -14,7 +16,7 @@ fn numbered() -> Options {
 /// Returns each operation that carries a definition.
 fn carriers(options: Options, plan: TaskPlan, fence: Fence) -> [Operation; 3] {
     let definition = with_fields!(TaskDefinition { plan, options, ..task().into() });
-    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), definition.clone()));
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_mins(1)), definition.clone()));
     [
         Operation::submit(vec![definition.clone()]),
         Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) }),
@@ -106,7 +108,7 @@ fn options_without_a_task_or_with_a_bad_text_are_refused() {
     let mut world = World::dated();
     for (place, tenant) in [(1, "ada".to_owned()), (0, String::new()), (0, "a".repeat(257))] {
         let answer = submit(&mut world, task(), place, of_tenant(&tenant));
-        assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Refused(_));
     }
 }
 
@@ -142,7 +144,7 @@ fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
         |hours: u64| with_fields!(Options { survive_outage: Duration::from_secs(hours * 3600), ..Options::new() });
     let refused = |code| Answer::Refused(tenure_state::Refusal::new(code).into());
     let mut world = World::dated();
-    assert!(matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_)));
+    assert_matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_));
     assert_eq!(submit(&mut world, task(), 0, surviving(25)), refused(RefusalCode::LONG_OUTAGE));
     let once = TaskSpec { delivery: tenure_state::Delivery::AtMostOnce, retries: 0, ..task() };
     assert_eq!(submit(&mut world, once, 0, surviving(1)), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
@@ -179,14 +181,14 @@ fn no_operation_defines_a_task_with_an_unknown_limit() {
 fn a_schedule_of_survivors_is_accepted_only_if_it_can_submit() {
     let mut world = World::dated();
     let mut survivor = TaskDefinition::from(task());
-    survivor.options.survive_outage = Duration::from_secs(60);
+    survivor.options.survive_outage = Duration::from_mins(1);
     let refused = || Answer::Refused(tenure_state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
     for (overlap, answer) in [(Overlap::Skip, refused()), (Overlap::Queue, refused()), (Overlap::Parallel, Answer::Ok)]
     {
-        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), survivor.clone()));
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_mins(1)), survivor.clone()));
         schedule.overlap = overlap;
         let define = ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) };
         assert_eq!(world.client(Operation::Schedule(define)), answer);
     }
-    assert!(matches!(world.client(Operation::Schedule(ScheduleOperation::Run("s".into()))), Answer::Submitted(_)));
+    assert_matches!(world.client(Operation::Schedule(ScheduleOperation::Run("s".into()))), Answer::Submitted(_));
 }

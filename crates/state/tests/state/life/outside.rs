@@ -1,5 +1,7 @@
 //! The sessions of external workers (D18).
 
+use std::assert_matches;
+
 use super::*;
 
 const WORKER: NodeId = NodeId(77);
@@ -26,7 +28,7 @@ fn a_move_keeps_the_session_and_its_attempts_and_opens_none() {
     assert_eq!(open(&mut world, WORKER, 2, 2), Answer::Registered(session));
     assert_eq!(open(&mut world, WORKER, 1, 1), Answer::Refused(Refused::SessionExpired));
     world.reload();
-    assert!(matches!(world.view(task).state, TaskState::Assigned { number: 1, .. }));
+    assert_matches!(world.view(task).state, TaskState::Assigned { number: 1, .. });
     let runner = Runner { worker: WORKER, name: "mailer".into(), via: NodeId(2) };
     assert_eq!(world.state.query(&Query::Runners(task)), Answer::Runners(vec![(1, runner)]));
 
@@ -39,7 +41,7 @@ fn a_move_keeps_the_session_and_its_attempts_and_opens_none() {
 #[test]
 fn an_outside_worker_is_no_node_but_counts_for_its_node_and_is_drained_with_it() {
     let mut world = World::dated();
-    assert!(matches!(open(&mut world, NodeId(1), 0, 1), Answer::Refused(Refused::Invalid(_))));
+    assert_matches!(open(&mut world, NodeId(1), 0, 1), Answer::Refused(Refused::Invalid(_)));
     let session = open(&mut world, WORKER, 0, 1).try_into().unwrap();
     let nodes = Vec::<WorkerView>::try_from(world.state.query(&Query::Nodes)).unwrap();
     assert_eq!((nodes.len(), nodes[0].offer.slots, nodes[0].offer.kinds.len()), (1, 6, 2));
@@ -48,7 +50,7 @@ fn an_outside_worker_is_no_node_but_counts_for_its_node_and_is_drained_with_it()
     let task = world.submit(TaskSpec::new("mail", ""));
     for drained in [NodeId(1), WORKER] {
         world.client(Operation::Pause(PauseOperation::DrainWorker(drained)));
-        assert!(matches!(world.assign_raw(task, 1, session), Answer::Refused(_)));
+        assert_matches!(world.assign_raw(task, 1, session), Answer::Refused(_));
         world.client(Operation::Pause(PauseOperation::ResumeWorker(drained)));
     }
     assert_eq!(world.assign_raw(task, 1, session), Answer::Ok);
@@ -67,10 +69,10 @@ fn d18_a_drained_node_drains_only_the_workers_that_cannot_move() {
     });
     let task = world.submit(TaskSpec::new("mail", ""));
     world.client(Operation::Pause(PauseOperation::DrainWorker(NodeId(1))));
-    assert!(matches!(world.assign_raw(task, 1, movable), Answer::Refused(_)), "old entries keep their meaning");
+    assert_matches!(world.assign_raw(task, 1, movable), Answer::Refused(_), "old entries keep their meaning");
     world.apply(Command::Raise { version: Version::V10 });
     world.reload();
-    assert!(matches!(world.assign_raw(task, 1, bound), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(task, 1, bound), Answer::Refused(_));
     assert_eq!(world.assign_raw(task, 1, movable), Answer::Ok);
 }
 
@@ -85,7 +87,7 @@ fn no_worker_resumes_its_session_in_a_restored_cluster() {
     for moves in [1, u64::MAX] {
         assert_eq!(open(&mut world, WORKER, moves, 9), Answer::Refused(Refused::SessionExpired));
     }
-    assert!(matches!(world.view(task).state, TaskState::Assigned { .. }));
+    assert_matches!(world.view(task).state, TaskState::Assigned { .. });
     world.advance(Duration::from_secs(11));
     world.expire();
     assert!(world.state.is_queued(task));

@@ -22,7 +22,7 @@ fn taken(state: &State) -> u64 {
 
 /// Returns an operation for each type of data with a name, except for tasks, jobs and keys.
 fn named_data(world: &mut World) -> Vec<Operation> {
-    let (session, value) = (world.register(Duration::from_secs(600)), Bytes::from(vec![0; 5_000]));
+    let (session, value) = (world.register(Duration::from_mins(10)), Bytes::from(vec![0; 5_000]));
     let join = |set, count| {
         let action = ShardAction::Join { count, value: "n".into(), version: 1 };
         Operation::Shards(ShardOperation { set, session, action })
@@ -30,7 +30,7 @@ fn named_data(world: &mut World) -> Vec<Operation> {
     let kind = SetId::new(SetPurpose::Actors, "a");
     assert_eq!(world.client(join(kind.clone(), 64)), Answer::Ok);
     let message = NewMessage { body: value.clone(), is_call: false, once: None, keep: Duration::ZERO };
-    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(3600)), task().into()));
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_hours(1)), task().into()));
     let task = world.submit(task());
     let fence = world.assign(task, 1);
     vec![
@@ -179,7 +179,7 @@ fn a_full_prefix_takes_effects_but_no_replays_and_no_runs() {
     world.finish(running, fences[1], Outcome::Done { output: Bytes::new(), effects });
     assert_eq!(world.state.task_stage(running), Some(TaskStage::Done));
 
-    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(3600)), task().into()));
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_hours(1)), task().into()));
     world.client(Operation::Schedule(ScheduleOperation::Define {
         name: "s".into(),
         schedule,

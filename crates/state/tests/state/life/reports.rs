@@ -1,5 +1,7 @@
 //! The places of checkpoints and progress.
 
+use std::assert_matches;
+
 use super::*;
 
 fn checkpoint(world: &World, task: TaskId) -> Option<Bytes> {
@@ -59,7 +61,7 @@ fn a_warning_stays_only_with_the_result_of_its_own_attempt() {
     world.reload();
     assert_eq!((warning(&world, kept), warning(&world, repeated)), (Some("é".repeat(128)), None));
     let notable = world.state.parts().tasks.details(&[kept, repeated], TaskPart::Notable, world.state.time());
-    assert!(matches!(&notable[..], [Some(first), None] if first.warning.is_some()), "{notable:?}");
+    assert_matches!(&notable[..], [Some(first), None] if first.warning.is_some());
     world.advance(Duration::from_millis(48 * HOUR));
     world.expire();
     assert_eq!(world.state.bytes(), 0);

@@ -1,5 +1,7 @@
 //! The permits of tasks that find no worker, or that wait for another limit (M15).
 
+use std::assert_matches;
+
 use super::deadlocks::{limited, under};
 use super::*;
 use tenure_state::dice::Dice;
@@ -65,7 +67,7 @@ fn another_tenant_or_time_limit_passes_a_task_without_a_worker() {
             build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
             ..WorkerOffer::default()
         });
-        let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(600));
+        let (incarnation, ttl) = (Incarnation(1), Duration::from_mins(10));
         world.master(MasterCommand::OpenNode { node: NodeId(2), incarnation, offer: offer.into(), ttl });
         for spec in [task(), task(), rival] {
             let mut task = with_fields!(TaskDefinition { plan: under(&["one"]), ..spec.into() });
@@ -83,7 +85,7 @@ fn a_task_that_has_missed_a_worker_keeps_the_next_permit() {
     let (mut world, scarce, other) = passed();
     let fence = world.assign(other, 1);
     world.submit_under("a", &["one"]);
-    assert!(matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_));
     world.reload();
     world.finish(other, fence, done(""));
     world.pass_over(scarce);
@@ -118,7 +120,7 @@ fn a_limit_keeps_one_permit_however_many_tasks_wait_for_another() {
     assert_eq!((world.queued(), world.contested()), (vec![scarce], vec![scarce]));
     world.pass_over(scarce);
     world.assign(other, 1);
-    assert!(matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(scarce, 1, world.worker), Answer::Refused(_));
     world.reload();
     world.finish(long, fence, done(""));
     assert_eq!(world.queued(), [oldest]);

@@ -1,9 +1,11 @@
 //! Attempts that are stopping (D14), their checkpoints (D15), and the removal of finished tasks.
 
+use std::assert_matches;
+
 use super::*;
 
 fn cancel(world: &mut World, task: TaskId) {
-    assert!(matches!(world.client(Operation::Cancel { task, reason: String::new() }), Answer::Task(_)));
+    assert_matches!(world.client(Operation::Cancel { task, reason: String::new() }), Answer::Task(_));
 }
 
 fn checkpoint(world: &mut World, task: TaskId, fence: Fence) -> bool {
@@ -61,7 +63,7 @@ fn the_next_attempt_waits_for_the_stop_and_the_last_checkpoint_counts() {
     let fence = world.assign(id, 1);
     world.release(id, fence, ReleaseCause::TimedOut);
     world.reload();
-    assert!(matches!(world.assign_raw(id, 2, world.worker), Answer::Refused(_)));
+    assert_matches!(world.assign_raw(id, 2, world.worker), Answer::Refused(_));
     assert!(checkpoint(&mut world, id, fence));
 
     world.master(MasterCommand::Stopped { task: id, fence });

@@ -37,7 +37,7 @@ fn a_task_under_a_limit_is_a_demand_although_it_gets_no_permit() {
 #[test]
 fn tasks_for_later_are_counted_until_they_are_due() {
     let mut world = World::dated();
-    let plan = TaskPlan { start: Some(When::In(Duration::from_secs(60))), ..TaskPlan::default() };
+    let plan = TaskPlan { start: Some(When::In(Duration::from_mins(1))), ..TaskPlan::default() };
     for (kind, retries) in [("a", 0), ("a", 3), ("b", 3)] {
         world.submit_with(TaskSpec { retries, ..needing(kind, "east") }, plan.clone());
     }

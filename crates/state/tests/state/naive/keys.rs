@@ -123,7 +123,7 @@ impl Naive {
         let key = if put.sequence { format!("{}{:020}", put.key, revision.0) } else { put.key.clone() };
         check_key(&key)?;
         check_size(put.value.len(), MAX_VALUE)?;
-        if put.ttl.is_some_and(|ttl| ttl < Duration::from_millis(1) || ttl > Duration::from_secs(30 * 24 * 3600)) {
+        if put.ttl.is_some_and(|ttl| ttl < Duration::from_millis(1) || ttl > Duration::from_hours(30 * 24)) {
             return Err(Refused::Invalid("a key with a time to live lives between a millisecond and 30 days".into()));
         }
         let old = self.expect(&key, put.expect)?;

@@ -2,6 +2,7 @@
 //!
 //! No test reads the environment of the process, and the mock stands in for the metadata service, too.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -172,7 +173,7 @@ async fn a_container_gets_its_keys_from_the_address_in_its_environment() {
     let stored = mock.store(MACHINE, variables).put(OWN, file_of(b"text"), mock.write("output", "text")).await;
     assert_eq!(stored, Ok(()));
     let proofs = mock.headers("authorization");
-    assert!(matches!(&proofs[..], [token, signature] if token == "proof" && signature.contains("=POD/")), "{proofs:?}");
+    assert_matches!(&proofs[..], [token, signature] if token == "proof" && signature.contains("=POD/"));
 }
 
 #[tokio::test]

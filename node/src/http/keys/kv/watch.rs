@@ -301,6 +301,7 @@ fn start_revision(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revis
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
@@ -347,8 +348,8 @@ mod tests {
         let node = Arc::new(Quiet::default());
         let client = Client::new(node.clone(), Profile::WAN);
         let mut next = Revision(3);
-        let received = changes_after(&client, "a/", &mut next, Duration::from_secs(60)).await;
-        assert!(matches!(received, Err(Error::NoQuorum { .. })), "{received:?}");
+        let received = changes_after(&client, "a/", &mut next, Duration::from_mins(1)).await;
+        assert_matches!(received, Err(Error::NoQuorum { .. }));
         assert_eq!(next, Revision(9), "the next request begins here");
         assert_eq!(*node.0.lock(), [Revision(3), Revision(9)]);
     }

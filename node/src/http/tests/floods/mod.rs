@@ -112,7 +112,7 @@ async fn run(teams: &TwoTeams, flood: Flood, requests: &[&str], waiting: Vec<Tas
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), ended).await.map_err(|_| "an attempt does not end")?;
+        tokio::time::timeout(Duration::from_mins(1), ended).await.map_err(|_| "an attempt does not end")?;
     }
     if flood == Flood::Logs { Ok(()) } else { Err("nothing stops the flood".into()) }
 }

@@ -1,5 +1,7 @@
 //! Tests of the library's handle to a job, on the same state machine.
 
+use std::assert_matches;
+
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tenure_protocol::TaskId;
 use tenure_sdk::client::ClientInternals as _;
@@ -137,6 +139,6 @@ async fn a_retry_waits_for_a_cancellation_and_says_how_far_it_came() {
         (0..2).for_each(|_| toy.pass(Duration::ZERO));
     };
     let (retried, ()) = tokio::join!(job.retry(), cancel_after_a_refusal);
-    assert!(matches!(retried, Err(Error::PartlyRetried { count: 1_024, .. })), "{retried:?}");
+    assert_matches!(retried, Err(Error::PartlyRetried { count: 1_024, .. }));
     assert_eq!(job.status().await.unwrap().counts.cancelled, 1);
 }

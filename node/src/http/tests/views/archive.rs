@@ -2,7 +2,7 @@
 
 use super::*;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns a cluster whose archive has a retention period of a day, but reaches back only for two hours.
 fn trimmed() -> Fixture {

@@ -1,5 +1,7 @@
 //! Tests of the list of problems. One voter of the fixture is always down.
 
+use std::assert_matches;
+
 use tenure_api::coordination::shards::{self, NewShardMember};
 use tenure_protocol::access::{Access, ClientRole};
 use tenure_protocol::version::Build;
@@ -239,7 +241,7 @@ async fn small() -> (Fixture, Client) {
 async fn tasks_are_refused_only_after_a_warning_and_with_a_critical_problem() {
     for (do_end, code) in [(false, "backlog"), (true, "quota")] {
         let ((fixture, client), mut seen) = (small().await, Vec::new());
-        let spec = TaskSpec { keep: Duration::from_secs(3600), ..TaskSpec::new("render", vec![0; 1 << 20]) };
+        let spec = TaskSpec { keep: Duration::from_hours(1), ..TaskSpec::new("render", vec![0; 1 << 20]) };
         while let Ok(Answer::Submitted(new)) = client.write(Operation::Submit(vec![spec.clone()])).await {
             if do_end {
                 client.write(Operation::Cancel { task: new[0].task, reason: String::new() }).await.unwrap();
@@ -263,7 +265,7 @@ async fn refused_keys_sessions_and_kinds_are_reported() {
     while client.kv().put(key.to_string(), vec![0; 1 << 20]).await.is_ok() {
         key += 1;
     }
-    while let Answer::Registered(_) = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) }) {}
+    while let Answer::Registered(_) = fixture.toy.apply(&Command::Register { ttl: Duration::from_hours(1) }) {}
     assert_eq!(alarms(&fixture).await, ["critical quota", "critical quota", "critical capacity", "warning draining"]);
 }
 
@@ -272,7 +274,7 @@ async fn nine_tenths_of_a_fixed_limit_are_a_warning() {
     let (fixture, client) = small().await;
     let all: Vec<Capacity> = client.read(Query::Capacities).await.unwrap().try_into().unwrap();
     let Capacity { taken, limit, .. } = *all.iter().find(|one| one.resource == Resource::Sessions).unwrap();
-    let open = |_| drop(fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) }));
+    let open = |_| drop(fixture.toy.apply(&Command::Register { ttl: Duration::from_hours(1) }));
     (taken..limit * 89 / 100).for_each(open);
     assert!(alarms(&fixture).await.is_empty());
     (0..limit / 50).for_each(open);
@@ -294,7 +296,7 @@ async fn nodes_workers_and_their_kinds_are_refused_only_after_a_warning() {
             [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "test".into() }.to_label())].into();
         let offer = Offer { kinds, labels, ..Offer::default() };
         let open = |node: NodeId| {
-            let (offer, ttl) = (offer.clone(), Duration::from_secs(60));
+            let (offer, ttl) = (offer.clone(), Duration::from_mins(1));
             let command = if matches!(resource, Resource::Nodes | Resource::NodeOffers) {
                 MasterCommand::OpenNode { node, incarnation: Incarnation(1), offer: offer.into(), ttl }
             } else {
@@ -313,7 +315,7 @@ async fn stored_replies_stop_writes_only_after_a_warning() {
     let fixture = fixture();
     unlimited(&fixture).kv().put("large".to_owned(), vec![0; 200_000]).await.unwrap();
     let read_without_confirming = || {
-        let opened = fixture.toy.apply(&Command::Register { ttl: Duration::from_secs(3600) });
+        let opened = fixture.toy.apply(&Command::Register { ttl: Duration::from_hours(1) });
         let Answer::Registered(session) = opened else { return false };
         let then = vec![KeyOperation::Get("large".into())];
         let operation = Operation::Transact(Transaction { when: vec![], then, or_else: vec![] });
@@ -347,7 +349,7 @@ async fn a_lost_task_counts_as_dead() {
     fixture.post("/v1/tasks", json!({ "kind": "render", "delivery": "at-most-once" })).await.unwrap();
     let attempt = tenure_protocol::Attempt { task: tenure_protocol::TaskId(1), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
-    fixture.toy.pass(Duration::from_secs(120));
+    fixture.toy.pass(Duration::from_mins(2));
     assert_eq!(problems(&fixture).await[1..], ["warning 1 recent dead task, failed or lost without a replay"]);
 }
 
@@ -383,7 +385,7 @@ async fn a_node_that_has_been_ready_does_not_report_that_its_start_waits() {
     let node: Arc<dyn NodeAccess> = toy_node(&fixture.toy, &fixture.http_workers);
     node.readiness().has_been_ready.store(true, Ordering::Relaxed);
     let report = crate::cluster::waiting::log_until_ready(Arc::downgrade(&node));
-    tokio::time::timeout(Duration::from_secs(60), report).await.expect("it ends without a master");
+    tokio::time::timeout(Duration::from_mins(1), report).await.expect("it ends without a master");
 }
 
 /// Sends batches of messages of this length until one is refused.
@@ -427,7 +429,7 @@ async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
         [(Build::LABEL.to_owned(), Build { speaks: Version::NEWEST, release: "test".into() }.to_label())].into();
     let offer = Offer { kinds: ["render", "mail"].map(str::to_owned).into(), labels, ..Offer::default() };
     let outside = Box::new(Outside { via: NodeId(2), program: Program::default() });
-    let (worker, moves, ttl) = (NodeId(77), Incarnation(0), Duration::from_secs(60));
+    let (worker, moves, ttl) = (NodeId(77), Incarnation(0), Duration::from_mins(1));
     let opened = fixture.toy.apply(&Command::Master(MasterCommand::OpenOutside {
         worker,
         moves,
@@ -435,7 +437,7 @@ async fn a_node_keeps_its_kind_beside_an_outside_worker_that_has_it_too() {
         ttl,
         outside,
     }));
-    assert!(matches!(opened, Answer::Registered(_)), "{opened:?}");
+    assert_matches!(opened, Answer::Registered(_));
     for kind in ["render", "mail"] {
         fixture.post("/v1/tasks", json!({ "kind": kind })).await.unwrap();
     }
@@ -460,7 +462,7 @@ async fn a_live_member_that_keeps_a_revoked_shard_is_named() {
         fixture.cluster.call(shards::JOIN, place, &NewShardMember { count: 4, value: value.into() }).await.unwrap();
     }
     assert!(alarms(&fixture).await.is_empty());
-    fixture.toy.pass(Duration::from_secs(60));
+    fixture.toy.pass(Duration::from_mins(1));
     assert_eq!(alarms(&fixture).await, ["critical shards-stuck"]);
     let told = problems(&fixture).await.remove(1);
     assert!(told.contains("the set of shards `regions` cannot move 2 shards: `old` (s"), "{told}");

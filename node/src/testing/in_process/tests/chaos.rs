@@ -51,7 +51,7 @@ async fn a_long_partition_loses_responses_and_makes_a_watch_miss_changes() {
     let chaos = Chaos::lasting(Duration::ZERO).faults([Fault::Partition]).fault_duration(beyond_session);
     let accepted = cluster.run_concurrently(chaos, 8, order).await.unwrap();
 
-    tokio::time::timeout(Duration::from_secs(60), resync).await.expect("the watch reports a gap").unwrap();
+    tokio::time::timeout(Duration::from_mins(1), resync).await.expect("the watch reports a gap").unwrap();
     assert!(cluster.timeline().situations().contains(&Situation::UnknownOutcome));
     let mut applied_failures = 0;
     for (number, is_accepted) in accepted.into_iter().enumerate() {

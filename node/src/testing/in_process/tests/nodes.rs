@@ -88,7 +88,7 @@ async fn the_holder_of_a_guard_wakes_up_and_writes_late() {
 
     cluster.pause(0);
     go.send(()).unwrap();
-    let next = cluster.client(1).lock("a").wait(Duration::from_secs(60)).await.unwrap();
+    let next = cluster.client(1).lock("a").wait(Duration::from_mins(1)).await.unwrap();
     assert!(next.fence() > guard.fence());
     assert!((&mut late_write).now_or_never().is_none() && guard.lost().now_or_never().is_none());
     cluster.resume(0);

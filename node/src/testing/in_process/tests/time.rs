@@ -5,8 +5,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::actor::Turn;
 
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Sleeps for so many days, one day at a time.
 struct Trial;
@@ -61,7 +61,7 @@ async fn a_day_has_all_runs_of_a_schedule_all_retries_and_the_end_of_a_key() {
     let cluster = TestCluster::builder().nodes(1).register(Tick(attempts.clone())).start().await.unwrap();
     let client = cluster.client(0);
     client.kv().put("k", "v").ttl(HOUR).await.unwrap();
-    client.submit::<Tick>(true).retries(3).backoff(Duration::from_secs(600)).await.unwrap();
+    client.submit::<Tick>(true).retries(3).backoff(Duration::from_mins(10)).await.unwrap();
     cluster.advance(DAY).await;
     assert_eq!((attempts.swap(0, Ordering::SeqCst), client.kv().get("k").await), (4, Ok(None)));
 

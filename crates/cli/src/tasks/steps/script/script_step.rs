@@ -198,7 +198,7 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
 
 /// Time without a response after which a step fails, if its command has not run yet. Its process may be unable to reach
 /// a node.
-const TIMEOUT_BEFORE_COMMAND: Duration = Duration::from_secs(60);
+const TIMEOUT_BEFORE_COMMAND: Duration = Duration::from_mins(1);
 
 /// Pause before a request is sent again to a cluster that is full.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);

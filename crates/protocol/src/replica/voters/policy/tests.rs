@@ -1,5 +1,7 @@
 //! Tests of the policy. The name of each test states one rule. Node 1 leads unless a test says otherwise.
 
+use std::assert_matches;
+
 use super::*;
 use crate::dice::Dice;
 use crate::durable::ConfState;
@@ -37,7 +39,7 @@ impl Bench {
         let voters = nodes(voters);
         let mut state = State::default();
         state.found(&Vec::from_iter(voters.clone()), u8::try_from(voters.len()).unwrap());
-        let ttl = std::time::Duration::from_secs(60);
+        let ttl = std::time::Duration::from_mins(1);
         let tenure_state::Answer::Registered(session) =
             state.apply(ClusterTime(1), &Command::Register { ttl }, &mut Vec::new())
         else {
@@ -306,7 +308,7 @@ fn f27_a_lost_voter_keeps_its_seat_while_nobody_can_take_it() {
 #[test]
 fn f27_nothing_moves_without_a_majority_of_the_old_voters() {
     let mut bench = Bench::new(&[1, 2, 3], &[4, 5]);
-    assert!(matches!(bench.lose(2).lose(3).run(), (steps, NextChange::Wait(_)) if steps.is_empty()));
+    assert_matches!(bench.lose(2).lose(3).run(), (steps, NextChange::Wait(_)) if steps.is_empty());
 }
 
 #[test]

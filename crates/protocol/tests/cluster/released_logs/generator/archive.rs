@@ -41,4 +41,4 @@ impl Generator<'_> {
 }
 
 /// Longer than the standard `keep` time, and shorter than the time that passes at the end of a log.
-const RETENTION: Duration = Duration::from_secs(24 * 3600);
+const RETENTION: Duration = Duration::from_hours(24);

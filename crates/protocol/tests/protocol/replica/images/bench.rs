@@ -59,7 +59,7 @@ impl Bench {
         for _ in 0..5 {
             bench.pass(Duration::from_secs(1));
         }
-        bench.request(RequestBody::Register { ttl: Duration::from_secs(600) });
+        bench.request(RequestBody::Register { ttl: Duration::from_mins(10) });
         // The id of a session is the revision that has opened it.
         bench.session = bench.replica.state().revision().into();
         bench.works.clear();
@@ -311,7 +311,7 @@ pub(super) fn image(count: u8) -> Vec<Bytes> {
     let mut state = State::default();
     let mut changes = Vec::new();
     raises().iter().for_each(|raise| drop(state.apply(ClusterTime(1), raise, &mut changes)));
-    state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_secs(600) }, &mut changes);
+    state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_mins(10) }, &mut changes);
     let session = SessionId::from(state.revision());
     for seq in 1..=count {
         let value = Bytes::from(vec![seq; 200 * 1024]);

@@ -1,6 +1,8 @@
 //! Tests with invalid and unexpected messages about images. They do not break a replica, make it exceed its bounds, or
 //! stop an intact fetch.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tenure_protocol::image::{Message, WANTED_MAX};
 use tenure_protocol::types::{Epoch, Index, LogId};
@@ -114,7 +116,7 @@ fn whoever_asks_for_chunks_has_few_of_them_read() {
     assert_eq!(bench.waiting(), 16 * 2 * WANTED_MAX as usize, "for sixteen of them, four each");
     bench.work();
     assert_eq!(bench.waiting(), 0);
-    assert!(matches!(bench.read(9, last, 0), Message::Chunk { .. }), "and everybody after them");
+    assert_matches!(bench.read(9, last, 0), Message::Chunk { .. }, "and everybody after them");
 }
 
 #[test]

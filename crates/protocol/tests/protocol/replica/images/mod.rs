@@ -3,6 +3,7 @@
 mod bench;
 mod garbage;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bench::{Bench, image, meta};
@@ -17,11 +18,11 @@ fn an_image_that_is_fetched_stays_and_so_does_the_log_behind_it() {
     let mut bench = Bench::leader();
     let first = bench.save();
     bench.write_until_saving();
-    assert!(matches!(bench.read(9, first, 0), Message::Chunk { .. }));
+    assert_matches!(bench.read(9, first, 0), Message::Chunk { .. });
     bench.work();
     assert!(bench.snapshot() > first, "the second snapshot is durable");
     assert_eq!(bench.base(), Index(first.index.0 - 1), "the log waits for the fetch");
-    assert!(matches!(bench.read(9, first, 0), Message::Chunk { .. }), "and so does the image");
+    assert_matches!(bench.read(9, first, 0), Message::Chunk { .. }, "and so does the image");
 
     bench.pass(RECENT);
     bench.work();

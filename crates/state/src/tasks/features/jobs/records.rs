@@ -280,11 +280,11 @@ impl Row for Member {
 }
 
 /// The time after which an open job without work is abandoned.
-const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
+const IDLE_MAX: Duration = Duration::from_hours(24);
 
 /// A sample of a job's speed is halved when it has reached both numbers, so that the rate follows a change of the
 /// workers.
-const FULL_SAMPLE: JobPace = JobPace { finished: 1_000, busy: Duration::from_secs(60) };
+const FULL_SAMPLE: JobPace = JobPace { finished: 1_000, busy: Duration::from_mins(1) };
 
 /// Memory of a job in addition to its content, in bytes.
 const JOB_BYTES: u64 = 1024;

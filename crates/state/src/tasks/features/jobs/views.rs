@@ -213,7 +213,7 @@ impl JobView {
 
 impl JobSettings {
     /// The default time for which a finished job is stored. It covers a weekend.
-    pub const KEEP: Duration = Duration::from_secs(3 * 24 * 3600);
+    pub const KEEP: Duration = Duration::from_hours(3 * 24);
 }
 
 impl JobCounts {

@@ -157,4 +157,4 @@ pub(in crate::tasks) fn check_name(name: &str) -> Result<(), Refused> {
 
 /// The shortest and the longest period of a rate.
 const PER_MIN: Duration = Duration::from_secs(1);
-const PER_MAX: Duration = Duration::from_secs(24 * 3600);
+const PER_MAX: Duration = Duration::from_hours(24);

@@ -73,4 +73,4 @@ impl Schedules {
 }
 
 /// The time for which a skip is still reported although the schedule has run again.
-const RECENT: Duration = Duration::from_secs(3600);
+const RECENT: Duration = Duration::from_hours(1);

@@ -25,12 +25,12 @@ pub const MAX_CHILDREN: u64 = 100_000;
 /// The greatest number of levels of a tree of tasks, with its root.
 pub const MAX_TREE_LEVELS: usize = 16;
 /// The longest sleep, and the longest wait for a signal.
-pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 3600);
+pub const MAX_WAIT: Duration = Duration::from_hours(366 * 24);
 /// The timeout of the wait for a signal that has none of its own.
-pub const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const SIGNAL_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 /// The longest time from a [pause](crate::Suspension::Pause) of a task to its next attempt.
-pub const STEP_PAUSE: Duration = Duration::from_secs(60);
+pub const STEP_PAUSE: Duration = Duration::from_mins(1);
 /// The greatest size of the detail of a step's error, in bytes.
 pub const MAX_ERROR_DETAIL: usize = 16 * 1024;
 /// The time for which the step keys of undone work are not used again, after its record has expired.
-pub const RETIRED_KEY_KEEP: Duration = Duration::from_secs(90 * 24 * 3600);
+pub const RETIRED_KEY_KEEP: Duration = Duration::from_hours(90 * 24);

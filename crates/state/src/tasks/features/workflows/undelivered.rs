@@ -92,7 +92,7 @@ impl Workflows {
 }
 
 /// The time for which a done task is reported, if its record stays so long.
-const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
+const REPORTED_FOR: Duration = Duration::from_hours(24);
 
 /// The number of done tasks, and of dead ones, that one query visits. Each record has to be decoded.
 const VISITED_MAX: usize = 4_096;

@@ -1,5 +1,7 @@
 //! The permissions that hooks have and need, also when work runs again (N5, N8).
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::access::{Access, ClientRole};
 
@@ -32,7 +34,7 @@ fn a_retry_needs_the_kinds_of_the_hooks_of_members() {
     world.change_job(JobAction::Open(Box::new(NewJob::new())));
     let added = world.change_job(JobAction::Add { first: 1, tasks: vec![JobTask::new(member, "")] });
     world.kill(TaskId(1));
-    assert!(matches!(world.retry_job(all_failures()), Answer::Refused(_)));
+    assert_matches!(world.retry_job(all_failures()), Answer::Refused(_));
     let retry = JobRetry::new(JobView::try_from(added).unwrap().kinds);
     assert_eq!(Retried::try_from(world.retry_job(retry)).unwrap().count, 1);
 }

@@ -1,5 +1,7 @@
 //! The changes, the refusals and the portions of replays and retries.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::bounds::{MAX_KEEP, MAX_KIND, MAX_PAGE_BYTES, Quota};
 
@@ -82,7 +84,7 @@ fn an_invalid_change_is_refused_without_an_effect() {
         with_fields!(TaskChanges { tenant: Some(long), ..all_changes() }),
     ] {
         for is_retry in [false, true] {
-            assert!(matches!(repeat(&mut world, dead, is_retry, changes.clone()), Answer::Refused(_)));
+            assert_matches!(repeat(&mut world, dead, is_retry, changes.clone()), Answer::Refused(_));
             assert_eq!(world.state.parts().tasks, &before);
         }
     }
@@ -121,7 +123,7 @@ fn a_portion_of_replays_ends_at_its_size_or_at_the_quota() {
 
     *full.state.parts_mut().quota = Quota(5 * MAX_PAGE_BYTES as u64 / 2);
     assert_eq!(full.replays(found(&dead)), [fresh(4)]);
-    assert!(matches!(full.try_replays(with_fields!(Replay { answered: 1, ..found(&dead) })), Answer::Refused(_)));
+    assert_matches!(full.try_replays(with_fields!(Replay { answered: 1, ..found(&dead) })), Answer::Refused(_));
 }
 
 #[test]

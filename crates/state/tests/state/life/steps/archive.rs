@@ -1,5 +1,6 @@
 //! Archived tasks (A1, A3): readers get the same answers as from memory, and the rules for ended tasks still hold.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use tenure_state::archive::{
@@ -10,8 +11,8 @@ use tenure_state::dice::Dice;
 
 use super::*;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A state, and the files that its nodes have written.
 struct Archived {
@@ -297,7 +298,7 @@ fn finished_tasks_keep_their_share_and_a_stalled_archive_is_named() {
     assert!(why.contains("free disk space") && it.stats().stalled_for.is_some(), "{why}");
     it.pass(SECOND);
     it.pass(SECOND);
-    assert!(matches!(it.world.client(submit), Answer::Submitted(_)));
+    assert_matches!(it.world.client(submit), Answer::Submitted(_));
 }
 
 #[test]

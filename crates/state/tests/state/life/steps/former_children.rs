@@ -1,5 +1,7 @@
 //! The edges of the children that a replay continues (W9).
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::bounds::MIN_KEEP;
 
@@ -46,7 +48,7 @@ fn a_child_continues_also_in_a_later_part() {
     world.reload();
     children.extend(world.pack(live, (4, 1), &["tea", "pot", "cups", "coffee"]));
     assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending, TaskStage::Done, TaskStage::Pending]);
-    assert!(matches!(world.view(children[2]).state, TaskState::Done { output, .. } if output == "packed"));
+    assert_matches!(world.view(children[2]).state, TaskState::Done { output, .. } if output == "packed");
     let pot = world.details(children[1]);
     assert_eq!((pot.steps, pot.definition.options.facts.restarts), (1, 1));
 }

@@ -1,5 +1,7 @@
 //! The limits of steps, and the other refusals. A refused operation changes no task.
 
+use std::assert_matches;
+
 use super::*;
 use tenure_state::bounds::{
     MAX_CHILDREN, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS, MAX_TREE_LEVELS, MAX_UNDO, MAX_WAIT,
@@ -161,7 +163,7 @@ fn an_undo_task_waits_for_nothing_and_is_not_undone() {
 
     world.finish(id, fence, failed("no", false));
     let (by, fence) = world.grant_next(world.submitted()[0]);
-    assert!(matches!(world.refusal(by, "a", undoing(fence, task())), Refused::Invalid(_)));
+    assert_matches!(world.refusal(by, "a", undoing(fence, task())), Refused::Invalid(_));
 }
 
 #[test]
@@ -195,7 +197,7 @@ fn a_task_that_runs_at_most_once_stores_steps_but_never_waits() {
         assert_eq!(world.refusal_code(id, "b", action), RefusalCode::WAITING_ONCE);
     }
     world.finish(id, fence, Outcome::Suspended(Suspension::pause("a", "unreadable")));
-    assert!(matches!(world.view(id).state, TaskState::Failed { message, .. } if message == "unreadable"));
+    assert_matches!(world.view(id).state, TaskState::Failed { message, .. } if message == "unreadable");
 }
 
 #[test]
@@ -273,7 +275,7 @@ fn a_step_needs_room_for_all_its_children_at_once() {
     let (id, fence) = world.start();
     let large = JobTask::new(TaskSpec::new("a", vec![7; 20_000]).into(), "");
     let first = NewChildren::new(MAX_CHILDREN, 1, vec![large]);
-    assert!(matches!(world.refusal(id, "pack", children(fence, first)), Refused::Quota(_)));
+    assert_matches!(world.refusal(id, "pack", children(fence, first)), Refused::Quota(_));
 }
 
 #[test]
@@ -289,20 +291,20 @@ fn accepted_work_goes_on_in_a_full_cluster_up_to_twice_the_quota() {
         world.write_unchecked(session, Operation::SetQuota(bounds::Quota(64 << 20)));
     };
     fill(&mut world, 70);
-    assert!(matches!(world.client(Operation::Submit(vec![task()])), Answer::Refused(_)));
+    assert_matches!(world.client(Operation::Submit(vec![task()])), Answer::Refused(_));
     world.spawn((id, fence), 1);
 
     // No further tree begins, so that the others can end.
     fill(&mut world, 25);
-    assert!(matches!(world.try_step(id, "b", children(fence, part(1, 1, 1))), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.try_step(id, "b", children(fence, part(1, 1, 1))), Answer::Refused(Refused::Quota(_)));
     world.store((id, fence), "b");
     let steps = world.state.capacity_for_steps();
     assert!((1..10_000).contains(&steps.taken) && !steps.is_exhausted(), "{steps:?}");
 
     fill(&mut world, 25);
     assert!(world.state.capacity_for_steps().is_exhausted());
-    assert!(matches!(world.try_step(id, "c", storing(fence, "")), Answer::Refused(Refused::Quota(_))));
-    assert!(matches!(world.try_step(id, "c", sending(1, "")), Answer::Refused(Refused::Quota(_))));
+    assert_matches!(world.try_step(id, "c", storing(fence, "")), Answer::Refused(Refused::Quota(_)));
+    assert_matches!(world.try_step(id, "c", sending(1, "")), Answer::Refused(Refused::Quota(_)));
     fill(&mut world, 10);
     world.finish(id, fence, restarting(Restart::new(large.payload.clone())));
     assert!(world.details(id).pause.is_some());

@@ -1,5 +1,7 @@
 //! The edges of restarts, and the pauses that take the place of failures (W10, W19, W22).
 
+use std::assert_matches;
+
 use super::*;
 
 fn adding(by: i64) -> Vec<TaskEffect> {
@@ -129,7 +131,7 @@ fn a_child_says_that_a_restart_has_cancelled_it() {
     world.begin_round(live, "");
     world.pass(Duration::ZERO);
     let state = world.view(child).state;
-    assert!(matches!(&state, TaskState::Cancelled { reason, .. } if reason == "its parent has restarted"), "{state:?}");
+    assert_matches!(&state, TaskState::Cancelled { reason, .. } if reason == "its parent has restarted");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of signals that start tasks, beside plain submissions with the same key (W24).
 
+use std::assert_matches;
+
 use tenure_state::SignalWithStart;
 
 use super::*;
@@ -71,7 +73,7 @@ fn a_new_submission_does_not_supersede_a_dead_task_with_signals() {
     assert_eq!(reported(&world), [dead]);
     let answer = world.client(Operation::Submit(vec![spec]));
     let code = tenure_state::RefusalCode::KEY_WITH_SIGNALS;
-    assert!(matches!(&answer, Answer::Refused(tenure_state::Refused::Coded(why)) if why.code == code), "{answer:?}");
+    assert_matches!(&answer, Answer::Refused(tenure_state::Refused::Coded(why)) if why.code == code);
     assert_eq!(world.details(dead).replay, None);
     assert_eq!(reported(&world), [dead]);
 }

@@ -1,5 +1,7 @@
 //! The edges of withdrawn waits (W26).
 
+use std::assert_matches;
+
 use super::*;
 
 impl World {
@@ -120,7 +122,7 @@ fn a_withdrawn_wait_takes_no_signal_that_has_arrived_after_its_timeout() {
     world.queue_item(id, "tea");
     assert_eq!(world.take_item(live, "next"), None);
     assert_eq!(world.details(id).queued_signals, 1);
-    assert!(matches!(world.try_step(id, "approval", StepAction::Signal("yes".into())), Answer::Refused(_)));
+    assert_matches!(world.try_step(id, "approval", StepAction::Signal("yes".into())), Answer::Refused(_));
 }
 
 #[test]
