@@ -4,6 +4,7 @@ Usage: python3 tests/manual BINARY [PAGE...]
 
 Each page has its own network and processes, which needs `unshare`, `ip`, and root or user namespaces.
 TENURE_TEST_JOBS pages run concurrently, by default two for each CPU.
+A page that installs the npm package runs only if TENURE_NPM_PACKAGE names its file, as in clients/typescript/check.
 docs/internals/testing.md describes the blocks and comments that a page can have.
 """
 
@@ -33,6 +34,8 @@ def is_right(binary: Path, package: str, page: Path) -> bool:
         print(f"FAIL: {name}: a guide begins with something to run\n", end="", flush=True)
         return False
     if "```console\n" not in text:
+        return True
+    if "$ npm install" in text and "TENURE_NPM_PACKAGE" not in os.environ:
         return True
     begin = time.monotonic()
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:

@@ -5,6 +5,7 @@ This is the first process of its namespace, so all nodes and workers of the page
 """
 
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -20,6 +21,8 @@ def follow(binary: Path, package: Path, page: str, folder: Path) -> None:
     home = folder / "home"
     home.mkdir()
     (folder / "tenure").symlink_to(binary)
+    if npm_package := os.environ.get("TENURE_NPM_PACKAGE"):
+        shutil.copy(npm_package, home)
     environment = {
         "HOME": str(home),
         "LANG": "C.UTF-8",

@@ -1,6 +1,6 @@
 //! Refuses Tenure's own clients and workers if they are more than one release behind this node.
 //!
-//! The command line and the Python package name their release in `User-Agent`, as in `tenure-python/0.12.0`. Any other
+//! The command line and the packages name their release in `User-Agent`, as in `tenure-python/0.12.0`. Any other
 //! request passes, because the HTTP API is open to all programs. That includes the releases up to 0.11.0, which do not
 //! name themselves.
 
@@ -18,6 +18,7 @@ fn refusal(agent: &str) -> Option<Diagnostic> {
     let client = match product {
         "tenure" => "the program `tenure`",
         "tenure-python" => "the Python package `tenure`",
+        "tenure-node" => "the npm package `tenure`",
         _ => return None,
     };
     let mut numbers = release.split('.').map(|number| number.parse::<u32>().ok());
@@ -38,7 +39,7 @@ mod tests {
 
     #[test]
     fn only_an_own_client_before_the_previous_release_is_told_to_upgrade() {
-        for agent in ["tenure/0.10.3", "tenure-python/0.9.0 (CPython 3.14)"] {
+        for agent in ["tenure/0.10.3", "tenure-node/0.10.0", "tenure-python/0.9.0 (CPython 3.14)"] {
             assert!(refusal(agent).is_some_and(|refusal| refusal.hint.unwrap().starts_with("upgrade ")), "{agent}");
         }
         let own = concat!("tenure/", env!("CARGO_PKG_VERSION"));

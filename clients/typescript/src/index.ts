@@ -1,0 +1,13 @@
+export type { Attempt } from "./attempt.ts";
+export type { ClaimOptions, Guard } from "./claims.ts";
+export { Client, type ClientOptions } from "./client.ts";
+export { Conflict, Fatal, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable } from "./errors.ts";
+export type { Kv, TxnResult } from "./kv.ts";
+export type { Change, KeyEvent } from "./kv-watch.ts";
+export type { Election, Group, GroupChange, Holder, Leadership, Membership } from "./primitives.ts";
+export type { Registration } from "./registration.ts";
+export type { Session } from "./session.ts";
+export type { SubmitOptions, Task } from "./tasks.ts";
+export * as txn from "./txn.ts";
+export type { Value } from "./values.ts";
+export { type Handlers, Worker, type WorkerOptions } from "./worker.ts";
