@@ -27,13 +27,21 @@ pub enum Client {
     Rust,
     Python,
     Asyncio,
+    NodeJs,
     CommandLine,
     EventStream,
     LongPoll,
 }
 
-pub const CLIENTS: [Client; 6] =
-    [Client::Rust, Client::Python, Client::Asyncio, Client::CommandLine, Client::EventStream, Client::LongPoll];
+pub const CLIENTS: [Client; 7] = [
+    Client::Rust,
+    Client::Python,
+    Client::Asyncio,
+    Client::NodeJs,
+    Client::CommandLine,
+    Client::EventStream,
+    Client::LongPoll,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
@@ -110,9 +118,13 @@ impl Driver {
         }
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let nodes: Vec<_> = nodes.iter().map(|&node| cluster.processes.http(node).to_string()).collect();
-        let mut command = command_of("python3".as_ref(), &[], cluster.processes.folder());
+        let (interpreter, program) = match client {
+            Client::NodeJs => ("node", "clients/typescript/test/driver.ts"),
+            _ => ("python3", "tests/coordination/situations/drivers"),
+        };
+        let mut command = command_of(interpreter.as_ref(), &[], cluster.processes.folder());
         command
-            .arg(root.join("tests/coordination/situations/drivers"))
+            .arg(root.join(program))
             .args([&format!("{client:?}"), &nodes.join(","), &ttl.as_secs().to_string(), BINARY])
             .env("PYTHONPATH", root.join("clients/python/src"))
             .env("PYTHONPYCACHEPREFIX", Path::new(env!("CARGO_TARGET_TMPDIR")).join("pycache"))
@@ -120,7 +132,8 @@ impl Driver {
             .stdin(Stdio::piped())
             .stdout(File::create(reports.path()).expect("the directory exists"))
             .stderr(File::create(reports.path().with_extension("log")).expect("the directory exists"));
-        Self { client, reports, input: Input::Process(Running(command.spawn().expect("python3 is installed"))) }
+        let process = command.spawn().unwrap_or_else(|error| panic!("cannot start `{interpreter}`: {error}"));
+        Self { client, reports, input: Input::Process(Running(process)) }
     }
 
     /// Sends one line to the driver.
