@@ -23,6 +23,7 @@ TRIALS = {
     "keys": ["tenure.keys", "etcd.keys"],
     "commands": ["tenure.commands", "shell.xargs", "shell.parallel", "hyperqueue.commands"],
     "tasks": ["tenure.tasks", "tenure.tasks_in_threads", "celery.in_memory", "celery.with_fsync", "dask.tasks"],
+    "node": ["node.tenure", "node.bullmq"],
     "workflows": ["tenure.workflows", "dbos.workflows", "temporal.workflows"],
 }
 
@@ -37,6 +38,7 @@ def run_trial(name: str, binary: Path) -> dict[str, float] | None:
             "HOME": folder,
             "TMPDIR": folder,
             "TENURE_BINARY": str(binary),
+            "NODE_PATH": os.environ.get("NODE_PATH", ""),
         }
         command = ["timeout", "--foreground", "--signal=KILL", str(TRIAL_TIMEOUT_S), *UNSHARE]
         command += [sys.executable, "-m", "trial", name]
