@@ -21,7 +21,7 @@ use tenure_protocol::history::History;
 use tenure_protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
 use tenure_protocol::{ClusterId, Epoch, Nanos, NodeId};
 use tenure_security::audit;
-use tenure_state::{Outlook, State, WorkerList};
+use tenure_state::{Calendar, Outlook, State, WorkerList};
 use tokio::sync::{oneshot, watch};
 
 use crate::archive::ArchiveHandle;
@@ -74,6 +74,8 @@ pub(crate) struct Views {
     pub(crate) workers: watch::Sender<Option<Arc<WorkerList>>>,
     /// The voters according to the applied state.
     pub(crate) voters: watch::Sender<BTreeSet<NodeId>>,
+    /// The calendar of the state that stale reads see, or `None` while this node does not hold the log.
+    pub(crate) calendar: watch::Sender<Option<Calendar>>,
     pub(crate) violations: Violations,
     pub(crate) yield_note: YieldNote,
 }
@@ -111,6 +113,8 @@ pub(crate) struct ElectionActor {
     views: Views,
     /// The voters after the previous step, so that a change can be recorded in the audit log.
     voters: BTreeSet<NodeId>,
+    /// The digest of the published calendar.
+    calendar_digest: Option<u64>,
     sampler: Option<StatusSampler>,
     tree_feed: Option<TreeFeed>,
     history_feed: Option<HistoryFeed>,
@@ -159,6 +163,8 @@ impl Recipient for ElectionActor {
     }
 
     fn end_batch(&mut self) {
+        // This comes first, so that the receiver of a response finds the dates of its times.
+        self.publish_calendar();
         // Send the messages that the steps have gathered, and set the timer.
         self.driver.end_batch();
         // Pass on what the steps have produced for the task history, the archive, and the links' list of workers.
@@ -186,7 +192,16 @@ impl ElectionActor {
         driver.machine.offload_above(HEAVY_COST);
         // Registers the counter with the value zero, so that monitoring sees the first won election as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
-        Self { driver, views, voters: BTreeSet::new(), sampler: None, tree_feed: None, history_feed, archive }
+        Self {
+            driver,
+            views,
+            voters: BTreeSet::new(),
+            calendar_digest: None,
+            sampler: None,
+            tree_feed: None,
+            history_feed,
+            archive,
+        }
     }
 
     fn step(&mut self, input: Input) {
@@ -246,6 +261,15 @@ impl ElectionActor {
                 tracing::warn!(%error, "no thread for a heavy entry: heartbeats wait for it");
                 run(errand);
             }
+        }
+    }
+
+    fn publish_calendar(&mut self) {
+        let calendar = self.driver.machine.readable_state().map(State::calendar);
+        let digest = calendar.map(Calendar::digest);
+        if digest != self.calendar_digest {
+            self.calendar_digest = digest;
+            self.views.calendar.send_replace(calendar.cloned());
         }
     }
 

@@ -12,7 +12,7 @@ use tenure_protocol::client::{CallWork, Consistency};
 use tenure_protocol::effects::Role;
 use tenure_protocol::replica::{Compaction, Status};
 use tenure_protocol::worker::{AbortCause, RunOrder};
-use tenure_protocol::{Fence, NodeId, Profile, TaskId};
+use tenure_protocol::{ClusterTime, Fence, NodeId, Profile, TaskId};
 use tenure_state::{
     Answer, HistoryEvent, Operation, Outcome, Put, Query, ReleaseCause, TaskSpec, TaskState, TaskView, WorkerOffer,
 };
@@ -138,6 +138,23 @@ async fn one_node_alone_runs_a_task() {
     for node in nodes {
         node.shutdown(TIMEOUT, std::future::pending(), async {}).await;
     }
+}
+
+#[tokio::test]
+async fn a_change_of_the_calendar_is_published_before_the_response_of_its_entry() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+    let settings = Settings { clock: Clock::rated(), ..settings(&Hub::new(), 0, 1) };
+    let node = NodeRuntime::start(settings, Arc::new(Echo)).await.unwrap_or_else(|error| panic!("{error}"));
+    let calendar = node.calendar();
+    let tomorrow_ms =
+        || calendar.borrow().as_ref().and_then(|calendar| calendar.date_of(ClusterTime(DAY_MS))).unwrap().0;
+    put(&node, "a", "1").await;
+    let before_ms = tomorrow_ms();
+    while !node.probe().skip_time(Duration::ZERO, Duration::from_millis(2 * DAY_MS)).await {
+        tokio::time::sleep(POLL).await;
+    }
+    put(&node, "a", "2").await;
+    assert!(tomorrow_ms() > before_ms + DAY_MS);
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ use tenure_protocol::effects::{Effects, LocalInput};
 use tenure_protocol::replica::Replica;
 use tenure_protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
 use tenure_security::Tls;
+use tenure_state::Calendar;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::copy_check::{addresses_to_ask, look_for_original, refuse_copy};
@@ -71,6 +72,7 @@ pub(super) struct RuntimeParts {
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
     pub(super) mastership: watch::Sender<KnownMaster>,
+    pub(super) calendar: watch::Sender<Option<Calendar>>,
     /// Becomes true when the worker has finished its work and sent its leave message.
     pub(super) is_idle: watch::Sender<bool>,
     /// The worker's session, and the number of its running attempts.
@@ -157,6 +159,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
 
     // Step 3: start an actor for each state machine, under one supervisor.
     let mastership = watch::Sender::new(KnownMaster { cluster: identity.cluster, ..KnownMaster::default() });
+    let calendar = watch::Sender::new(None);
     // The channels and handles through which the actor of the replica publishes what it learns.
     let views = Views {
         mastership: mastership.clone(),
@@ -164,6 +167,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         fatal: fatal.clone(),
         workers: token_workers,
         voters: watch::Sender::default(),
+        calendar: calendar.clone(),
         violations,
         yield_note: YieldNote::new(data_directory),
     };
@@ -239,6 +243,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         connector,
         join_addresses,
         mastership,
+        calendar,
         is_idle,
         duty,
         fatal,

@@ -24,6 +24,7 @@ use std::time::Duration;
 use tenure_protocol::effects::LocalInput;
 use tenure_protocol::replica::{Departure, Status};
 use tenure_protocol::{Incarnation, NodeId, replica, worker};
+use tenure_state::Calendar;
 use tokio::sync::watch;
 
 pub(crate) use self::assembly::client_config;
@@ -139,6 +140,12 @@ impl NodeRuntime {
     #[must_use]
     pub fn mastership(&self) -> watch::Receiver<KnownMaster> {
         self.parts.mastership.subscribe()
+    }
+
+    /// Returns a watch of the dates of cluster times. It has `None` while this node does not hold the log.
+    #[must_use]
+    pub fn calendar(&self) -> watch::Receiver<Option<Calendar>> {
+        self.parts.calendar.subscribe()
     }
 
     /// Blocks the thread of all actors until the returned value is dropped.

@@ -123,7 +123,8 @@ impl Calendar {
     }
 
     /// Returns the hash. It is zero for an empty calendar, as in builds that know none.
-    pub(super) fn digest(&self) -> u64 {
+    #[must_use]
+    pub fn digest(&self) -> u64 {
         self.digest
     }
 

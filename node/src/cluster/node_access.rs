@@ -20,6 +20,7 @@ use tenure_protocol::{Incarnation, NodeId};
 use tenure_sdk::client::Client;
 use tenure_sdk::handler::task_logs::TaskLogs;
 use tenure_security::JoinToken;
+use tenure_state::Calendar;
 
 use crate::cluster::alarms::Alarms;
 use crate::cluster::reach::Reachability;
@@ -45,6 +46,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// Runs an inspection on the state that this node has applied. Drops the inspection if this node does not hold the
     /// log.
     fn inspect(&self, inspection: Inspection);
+    /// Returns the calendar of that state, without asking the actors. `None` if this node does not hold the log.
+    fn calendar(&self) -> Option<Calendar>;
     /// Returns the members that this node sees, itself included.
     ///
     /// This node is first, and the others follow by id.

@@ -357,6 +357,7 @@ impl Node {
             without_gossip,
             membership,
             mastership,
+            calendar: node_runtime.calendar(),
             sightings,
             is_leaving,
             join,

@@ -22,6 +22,7 @@ use tenure_protocol::{Nanos, NodeId};
 use tenure_sdk::client::{Client, ClientInternals as _};
 use tenure_sdk::handler::task_logs::TaskLogs;
 use tenure_security::{JoinToken, Keyring};
+use tenure_state::Calendar;
 use tokio::sync::watch;
 
 use super::cluster_stop;
@@ -49,6 +50,7 @@ pub(super) struct NodeInternals {
     pub(super) membership: Membership,
     /// The master and the id of the cluster, as far as this node knows them.
     pub(super) mastership: watch::Receiver<KnownMaster>,
+    pub(super) calendar: watch::Receiver<Option<Calendar>>,
     /// Distributes the events of gossip to the streams of `Node::members`.
     pub(super) sightings: Arc<Sightings>,
     pub(super) is_leaving: AtomicBool,
@@ -112,6 +114,10 @@ impl NodeAccess for NodeInternals {
 
     fn inspect(&self, inspection: Inspection) {
         self.probe.inspect(inspection);
+    }
+
+    fn calendar(&self) -> Option<Calendar> {
+        self.calendar.borrow().clone()
     }
 
     fn members(&self) -> Vec<Member> {

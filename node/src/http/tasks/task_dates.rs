@@ -16,7 +16,7 @@ impl HttpState {
     /// Returns the dates of cluster times, as this node knows them. A response is useful without dates, so the calendar
     /// is empty if it cannot be read.
     pub(super) async fn calendar(&self) -> Calendar {
-        match self.inspect(|state| state.calendar().clone()).await {
+        match self.node.calendar() {
             Some(calendar) => calendar,
             None => Box::pin(self.ask_for_calendar()).await,
         }

@@ -416,6 +416,10 @@ impl NodeAccess for ToyNode {
         }
     }
 
+    fn calendar(&self) -> Option<tenure_state::Calendar> {
+        self.toy.holds_log.load(Ordering::SeqCst).then(|| self.toy.state.lock().0.calendar().clone())
+    }
+
     fn members(&self) -> Vec<Member> {
         let member = |number: u64, presence| Member {
             node: NodeId(number),
