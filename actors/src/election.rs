@@ -115,6 +115,8 @@ pub(crate) struct ElectionActor {
     voters: BTreeSet<NodeId>,
     /// The digest of the published calendar.
     calendar_digest: Option<u64>,
+    /// True if the replica has made a step in the current batch. Other messages only read it.
+    has_stepped: bool,
     sampler: Option<StatusSampler>,
     tree_feed: Option<TreeFeed>,
     history_feed: Option<HistoryFeed>,
@@ -163,6 +165,9 @@ impl Recipient for ElectionActor {
     }
 
     fn end_batch(&mut self) {
+        if !std::mem::take(&mut self.has_stepped) {
+            return;
+        }
         // This comes first, so that the receiver of a response finds the dates of its times.
         self.publish_calendar();
         // Send the messages that the steps have gathered, and set the timer.
@@ -197,6 +202,7 @@ impl ElectionActor {
             views,
             voters: BTreeSet::new(),
             calendar_digest: None,
+            has_stepped: false,
             sampler: None,
             tree_feed: None,
             history_feed,
@@ -205,6 +211,7 @@ impl ElectionActor {
     }
 
     fn step(&mut self, input: Input) {
+        self.has_stepped = true;
         if let Input::Persisted { seq } = input {
             // Releases the messages that had to wait until this write was durable.
             self.driver.open_gate(seq);
