@@ -41,6 +41,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use metrics::{Counter, Histogram};
 use parking_lot::{Condvar, Mutex};
 use tenure_protocol::durable::{Entry, Persist, SnapMeta};
 use tenure_protocol::image::ImageWorkDone;
@@ -336,12 +337,23 @@ struct StoreThreadState {
     has_garbage: bool,
     /// End of the pause in which only batches are written.
     pause_until: Instant,
+    commits: Counter,
+    commit_seconds: Histogram,
+    commit_batches: Histogram,
 }
 
 impl StoreThreadState {
     fn new(store: Box<dyn LogStore>) -> Self {
-        // A store that was just opened may have unneeded data of the last process. The first commit reports that.
-        Self { store, saving: VecDeque::new(), has_garbage: false, pause_until: Instant::now() }
+        Self {
+            store,
+            saving: VecDeque::new(),
+            // A store that was just opened may have unneeded data of the last process. The first commit reports that.
+            has_garbage: false,
+            pause_until: Instant::now(),
+            commits: metrics::counter!("tenure_store_commits_total"),
+            commit_seconds: metrics::histogram!("tenure_store_commit_seconds"),
+            commit_batches: metrics::histogram!("tenure_store_commit_batches"),
+        }
     }
 
     /// Commits until the queue is closed or there is an error.
@@ -465,10 +477,10 @@ impl StoreThreadState {
     fn commit(&mut self, changes: &[StoreChange], batches: u32, timer: &CommitTimer) -> Result<(), StoreError> {
         let (has_garbage, duration) = timer.measure(|| self.store.commit(changes));
         self.has_garbage = has_garbage?;
-        metrics::counter!("tenure_store_commits_total").increment(1);
-        metrics::histogram!("tenure_store_commit_seconds").record(duration);
+        self.commits.increment(1);
+        self.commit_seconds.record(duration);
         if batches > 0 {
-            metrics::histogram!("tenure_store_commit_batches").record(batches);
+            self.commit_batches.record(batches);
         }
         Ok(())
     }
