@@ -5,7 +5,7 @@
 //! first try, which it gets from `GET /v1/idempotency`. The write is then refused if the key may have been forgotten
 //! since that revision, instead of being executed a second time.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
 use tenure_api::diagnostic::{Code, Diagnostic};
 use tenure_api::keys::idempotency::{self, Idempotency, SINCE};
 use tenure_protocol::Revision;
@@ -40,7 +40,7 @@ impl IdempotencyKey {
     /// Returns the key of a request, if it has one.
     pub(crate) fn from_request(headers: &HeaderMap) -> HandlerResult<Option<Self>> {
         let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
-        let since = headers.get(SINCE).map(|value| {
+        let since = headers.get(const { HeaderName::from_static(SINCE) }).map(|value| {
             let number = value.to_str().ok().and_then(|text| text.parse().ok());
             number.map(Revision).ok_or_else(|| usage_error(format!("`Idempotency-Since` is not a revision: {value:?}")))
         });

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::{IntoResponse as _, Response};
 use tenure_api::client::{ANY_CLUSTER, ONLY_CLUSTER};
 use tenure_api::diagnostic::{Code, Diagnostic};
@@ -23,7 +23,7 @@ use crate::http::HttpState;
 
 /// Refuses a request of a client that has chosen another cluster, and names this cluster to a client that asks.
 pub(super) async fn follow_choice(state: &HttpState, request: Box<Request>, next: impl NextLayer) -> Response {
-    let Some(named) = request.headers().get(ONLY_CLUSTER).cloned() else { return next.run(request).await };
+    let Some(named) = request.headers().get(ONLY_CLUSTER_HEADER).cloned() else { return next.run(request).await };
     let has_chosen = named != ANY_CLUSTER;
     let own = state.node.cluster();
     // The request would wait for a master, and might then be executed in a cluster that this node creates.
@@ -44,7 +44,7 @@ pub(super) async fn follow_choice(state: &HttpState, request: Box<Request>, next
         status.and_then(|status| HeaderValue::try_from(status.cluster.to_string()).ok())
     };
     if let Some(id) = id {
-        response.headers_mut().insert(ONLY_CLUSTER, id);
+        response.headers_mut().insert(ONLY_CLUSTER_HEADER, id);
     }
     response
 }
@@ -58,7 +58,7 @@ impl HttpState {
 
     /// Rejects a request that names another cluster.
     pub(super) async fn check_cluster_id(&self, headers: &HeaderMap) -> Result<(), Diagnostic> {
-        let Some(named) = headers.get(CLUSTER_ID).filter(|id| !id.is_empty()) else { return Ok(()) };
+        let Some(named) = headers.get(CLUSTER_ID_HEADER).filter(|id| !id.is_empty()) else { return Ok(()) };
         match self.cluster_id().await {
             Some(own) if *named == own => Ok(()),
             Some(_) => {
@@ -82,3 +82,6 @@ impl HttpState {
         })
     }
 }
+
+const ONLY_CLUSTER_HEADER: HeaderName = HeaderName::from_static(ONLY_CLUSTER);
+const CLUSTER_ID_HEADER: HeaderName = HeaderName::from_static(CLUSTER_ID);
