@@ -84,6 +84,7 @@ impl ClientConnection {
             }
         };
         tokio::select! {
+            biased;
             () = CURRENT.scope(connection.clone(), serving) => {}
             () = overdue => tracing::trace!(from = %connection.from, "a client has sent no request in time"),
         }

@@ -260,6 +260,7 @@ pub(crate) async fn serve_stream<S>(
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
     // `None` means that the node is stopping, and the connection is still open after the wait for a last request.
     let ended = tokio::select! {
+        biased;
         ended = &mut connection => Some(ended),
         () = stop.cancelled() => tokio::time::timeout(LAST_REQUEST_WAIT, &mut connection).await.ok(),
     };
