@@ -130,6 +130,10 @@ class Task(Generic[R_co]):
         was not replayed.
 
         If ``keep_steps`` names a ``map`` or a ``call`` with failed children, only those children run again.
+
+        A child that has not succeeded resumes after its kept steps, if the replay gives it the same task type and
+        input. The replay pauses if it leaves out a child that has finished any work. A sleep that had not elapsed
+        starts again in full. A repeated wait gets its queued signal again, but discards a plain signal.
         """
         fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
         for field, names in (("keep_steps", keep_steps), ("repeat_steps", repeat_steps)):

@@ -22,7 +22,7 @@ from tenure.steps.errors import Suspended
 
 
 def source_of(name: str) -> str:
-    page = (TESTS.parents[2] / "docs/guide/languages/python-hooks.md").read_text()
+    page = (TESTS.parents[2] / "docs/guide/tasks/dependencies.md").read_text()
     [text] = re.findall(f"<!-- file: {name}.py -->\n```python\n(.*?)```", page, re.DOTALL)
     return text
 

@@ -3,7 +3,8 @@
 //!
 //! The kernel does not enforce that limit, but passes it on to all descendants. Unlike an environment variable or a
 //! descriptor, it survives a launcher that clears these, and a program that overwrites its environment with a title.
-//! Unlike a control group, it needs no privilege.
+//! Unlike a control group, it needs no privilege. `ulimit -x` changes it, and `su` and `sudo` can reset it, whereas
+//! `setpriv` preserves it.
 
 use std::collections::BTreeSet;
 

@@ -83,6 +83,13 @@ class StepRunner:
         You can cancel a step in response to the outcome of another step, as a ``TaskGroup`` does. An enclosing
         ``asyncio.timeout`` that expires fails the attempt, so use ``with_options(timeout=…)`` instead. While several
         steps are running, a thread must have its step's context. ``asyncio.to_thread`` provides that.
+
+        A cancelled step does not run again, but its undo task stays recorded. When the task is suspended, its waiting
+        branches end with :class:`tenure.Suspended`, and the code after them runs up to its next step.
+
+        The task pauses if it gives up on running steps or waits, as with ``asyncio.wait(…, timeout=5)``, or if a branch
+        is busy outside of steps for 30 seconds while another one waits. A wait at a lock, a semaphore, an event or a
+        queue counts as busy, unless a branch that is in a step or a wait has that object in a local variable.
         """
         return await self._workflow().step(name, function, args, kwargs, undo, self._step_options, is_async=True)
 
@@ -138,7 +145,8 @@ class StepMethods(StepRunner):
         The error of the last try is stored, and you can catch it. If you set any option, the others default to three
         retries, a retry delay that doubles from one second up to one hour, and the task's ``retry_on``. A try that
         exceeds ``timeout`` fails with :class:`TimeoutError`. With a ``timeout``, a function that is not ``async`` runs
-        in a separate thread.
+        in a separate thread. Python cannot interrupt that thread, so a function that exceeds its limit can delay the
+        next steps.
         """
         options = dict(retries=retries, backoff=backoff, backoff_max=backoff_max, timeout=timeout, retry_on=retry_on)
         return _WithOptions(self, options)
@@ -259,6 +267,9 @@ class StepMethods(StepRunner):
         Every attempt sees the same winner. The other signals are not consumed, and the other child tasks keep running.
         ``types`` maps signal names to the ``type`` argument of :meth:`signal`. If the winner is a child task without a
         result, :class:`tenure.ChildFailed` is raised.
+
+        A signal wins only once, but a finished child or timer can win every call that lists it. After ``timeout``, the
+        winner's ``name`` is ``None``.
         """
         return blocking(self._workflow().first(name, sources, timeout, types or {}))
 
@@ -304,6 +315,9 @@ class StepMethods(StepRunner):
 
         That task keeps running however this task ends. Its idempotency key is :meth:`tenure.Attempt.key_of` the step,
         or a hash of that if it exceeds 512 bytes. The options are the same as for :func:`tenure.task`.
+
+        A replay that repeats this step finds the earlier task, and another input is refused. Rename the step to submit
+        other work.
         """
         return blocking(self._workflow().spawn(name, call, options))
 

@@ -156,7 +156,8 @@ The --on-failure hook runs once for each failed line. With --job, it runs once f
 A running command can report its progress by writing a line such as `42% frame 42` to the file named by \
 TENURE_PROGRESS. The last line of that file is shown for the first unfinished input line.
 
-A table is read and checked whole before any row runs.
+A table is read and checked whole before any row runs. In the command, `{-1}` is its last column. With a table or \
+--paths, double the braces that should reach the command. `${HOME}` is never replaced.
 
 With --job, the whole input is read first, and Ctrl-C only detaches from the job; see `tenure help job`. The \
 remaining paragraphs describe a run without --job.

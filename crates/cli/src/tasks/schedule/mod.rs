@@ -87,6 +87,9 @@ pub enum Verb {
     /// As with cron, a job runs in the home directory, and is not retried if it fails. Each schedule is named after its
     /// program and a hash of the job, so you can import the same file again, with the same flags, without creating
     /// duplicates. If any line is invalid, nothing is added.
+    ///
+    /// A repeated import removes the schedules of lines that were changed or deleted. `SHELL` and `CRON_TZ` work as in
+    /// cron, and text after an unescaped `%` becomes the stdin of the command. `@reboot` is not supported.
     Import(Box<import::Args>),
 }
 
