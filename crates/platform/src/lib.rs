@@ -1,7 +1,7 @@
 //! The operating system: every call that only Linux has, each with a portable fallback.
 //!
 //! [`system`] returns the implementation in use. macOS uses the fallback. So does Linux if `TENURE_PORTABLE` is `1`,
-//! which lets tests run it. `docs/operating/macos.md` lists what the fallback cannot do.
+//! which lets tests run it. The module `portable` lists what the fallback cannot do.
 //!
 //! [`files`] replaces a file atomically on either system. On macOS, [`File::sync_all`] and [`File::sync_data`]
 //! use `F_FULLFSYNC`, which also flushes the cache of the drive.

@@ -2,6 +2,22 @@
 //!
 //! Where macOS has no such call, a method does nothing, reports that it knows nothing, or fails with "needs Linux". The
 //! trait describes each method.
+//!
+//! # What users notice
+//!
+//! * A node cannot tell which user has connected, and commands do not find its Unix socket automatically.
+//! * Only a command's process group is killed. A process that has called `setsid`, or that runs under `timeout` or
+//!   `set -m`, can outlive its lock or its task. So can a command whose guardian is stopped or killed first.
+//! * A process that hangs while it is being started keeps the node's connections open, and survives the node.
+//! * The session of a killed client lasts until its TTL expires. The tasks of a killed `submit --wait` or `map` are
+//!   cancelled after about a minute.
+//! * Results have no `usage`, `--memory` stops no command, and a node detects neither its memory nor its GPUs.
+//! * A filter such as `tee` has one second to finish instead of ten, and receives SIGTERM together with its command.
+//! * A node whose binary was replaced starts commands with the new binary.
+//! * A file that is replaced by a returned file, by `--results` or by a fenced write loses its ACL.
+//! * Lost packets are retransmitted only after the system's default delay.
+//! * What a command writes beyond the limit of `TENURE_EFFECTS` or `TENURE_PROGRESS` takes space until it exits.
+//! * `tenure doctor` checks neither the memory nor the file system, and `tenure bench` measures no resource usage.
 
 use std::ffi::CString;
 use std::fs::{self, File};

@@ -33,7 +33,8 @@ pub struct Args {
     /// Store this value as the outcome of the step, so that its code does not run
     #[arg(long, group = "change")]
     value: Option<OsString>,
-    /// Discard the stored outcome of the step, so that it runs again
+    /// Discard the stored outcome of the step, so that it runs again. Nothing is undone: the step keeps its idempotency
+    /// key and its undo task, and later steps keep their outcomes
     #[arg(long, group = "change")]
     rerun: bool,
     /// Replace the input of the task
