@@ -344,7 +344,7 @@ impl ConnectorState {
 }
 
 /// Time without data after which the link of a member that was declared dead is closed. A healthy leader sends
-/// heartbeats forty times as often (F15 in `docs/internals/rules.md`).
+/// heartbeats forty times as often.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Pause between two lookups of a name at whose address no node answers.

@@ -159,7 +159,7 @@ fn a_task_that_kills_its_workers_fails_and_what_ran_beside_it_does_not() {
     let mut innocent: Vec<String> = (0..6).map(|_| cluster.submit_script(&script)).collect();
     // The killer waits for the last submission, because only the loop below restarts nodes.
     let submitted = cluster.ledger("submitted");
-    // Without retries, the third death is its last (D47).
+    // Without retries, the third death is its last.
     let killer = shell(&format!("{}; kill -9 $PPID; exec sleep 600", submitted.until_open()));
     let killer = cluster.submit(NewTask { retries: Some(0), ..killer });
     innocent.extend((0..3).map(|_| cluster.submit_script(&script)));

@@ -101,7 +101,7 @@ pub trait Links: Send + Sync + 'static {
     fn check_history(&self, _addr: SocketAddr) {}
 
     /// Closes the link to `node` if nothing was received on it for `silence`. It is called when gossip suspects a node,
-    /// because gossip is wrong too often to close an active link (F15 in `docs/internals/rules.md`).
+    /// because gossip is wrong too often to close an active link.
     fn close_if_silent(&self, node: NodeId, silence: std::time::Duration);
 
     /// Searches again for evidence of death of a node whose side closed the link. After each such close, the search

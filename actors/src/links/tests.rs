@@ -163,7 +163,7 @@ async fn a_link_that_we_close_is_no_evidence_and_comes_back() {
     assert!(second.await.generation > first.generation);
 }
 
-/// Gossip is wrong too often to close an active link (F15).
+/// Gossip is wrong too often to close an active link.
 #[tokio::test]
 async fn a_suspicion_closes_only_a_link_that_has_been_silent_for_long_enough() {
     let [(a, mut inbox_a), _b] = two(&Hub::new()).await;

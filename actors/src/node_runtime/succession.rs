@@ -17,8 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::StatusReader;
 use super::assembly::RuntimeParts;
 
-/// Waits for at most `time` while other nodes that shut down need this voter for their quorum (F47 in
-/// `docs/internals/rules.md`).
+/// Waits for at most `time` while other nodes that shut down need this voter for their quorum.
 pub(super) async fn stay_while_needed(parts: &RuntimeParts, time: Duration) {
     let reader = StatusReader { election: parts.election.clone() };
     let wait = async {
@@ -33,8 +32,7 @@ pub(super) async fn stay_while_needed(parts: &RuntimeParts, time: Duration) {
     let _ = timeout(time, wait).await;
 }
 
-/// Waits until the other nodes that shut down have made this progress, and returns the progress of the slowest (F48 in
-/// `docs/internals/rules.md`).
+/// Waits until the other nodes that shut down have made this progress, and returns the progress of the slowest.
 pub(super) async fn await_departures(parts: &RuntimeParts, progress: Departure) -> Departure {
     let reader = StatusReader { election: parts.election.clone() };
     loop {

@@ -11,8 +11,7 @@
 //!
 //! # Invariants
 //!
-//! * Equal states have equal images, chunk by chunk. Chunks of two nodes are never mixed: a transfer names its source
-//!   (F23 in `docs/internals/rules.md`).
+//! * Equal states have equal images, chunk by chunk. Chunks of two nodes are never mixed: a transfer names its source.
 //! * A staged image has no effect until a batch installs it (`Persist::install`). A store may drop it at a restart.
 
 use bytes::Bytes;

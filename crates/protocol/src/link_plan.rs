@@ -198,8 +198,7 @@ impl LinkPlan {
 }
 
 /// Returns the time after which a node dials a replacement for a link on which the peer's kernel has acknowledged
-/// nothing. A leader then usually has its new links before it loses its quorum, and long before a session expires (F42
-/// in `docs/internals/rules.md`).
+/// nothing. A leader then usually has its new links before it loses its quorum, and long before a session expires.
 #[must_use]
 pub fn stall_limit(profile: &Profile) -> Duration {
     if is_on(Bug::KeepsStalledLinks) { profile.session * 2 } else { profile.election_timeout / 2 }

@@ -73,11 +73,11 @@ tenure_state::deliberate_bugs! {
     RaisesWithoutTheSilent,
     /// Places a task again while a grant of it is in flight.
     PlacesTwice,
-    /// Lets a leader with a slow disk give up its role, although the other disks work or are as slow (E8).
+    /// Lets a leader with a slow disk give up its role, although the other disks work or are as slow.
     SlowDiskDeposes,
     /// Applies an entry only when it is on the node's own disk, although a quorum of other disks has it (R9a).
     AwaitsOwnDisk,
-    /// Lets a task keep contested permits while no worker can take it (M15).
+    /// Lets a task keep contested permits while no worker can take it.
     WaitsWithPermits,
     /// Lets the ZooKeeper gateway answer reads from its copy of the tree without a proof that it is new enough (K6).
     ReadsOldTree,
@@ -91,43 +91,43 @@ tenure_state::deliberate_bugs! {
     HearsFormerNode,
     /// Starts an attempt at the new node of an external worker, although the worker may have had it before (D18).
     ForgetsLastFence,
-    /// Compares the offer of a `Hello` only once and only with the log, although another one is in flight (D21).
+    /// Compares the offer of a `Hello` only once and only with the log, although another one is in flight.
     OverlooksPendingOffer,
-    /// Takes the response to an earlier request as proof that the master knows the worker's new offer (D21).
+    /// Takes the response to an earlier request as proof that the master knows the worker's new offer.
     TrustsOldWelcome,
-    /// Keeps the idle slot of a waiting parent from tasks of its own depth forever (D41).
+    /// Keeps the idle slot of a waiting parent from tasks of its own depth forever.
     LendsOnlyToChildren,
-    /// Gives the slot of a waiting parent to the next task of its depth immediately (D40).
+    /// Gives the slot of a waiting parent to the next task of its depth immediately.
     IgnoresDepths,
-    /// Lets the command of a hook wait for a slot (M13).
+    /// Lets the command of a hook wait for a slot.
     HasNoExtraSlot,
-    /// Gives the CPUs of a waiting parent to the next one, although both keep memory (M14).
+    /// Gives the CPUs of a waiting parent to the next one, although both keep memory.
     LendsToResourceHolders,
-    /// Gives no children to a worker that is ending (D42).
+    /// Gives no children to a worker that is ending.
     EndsWithoutChildren,
-    /// Lets a prefetched attempt wait for a slot forever (D43).
+    /// Lets a prefetched attempt wait for a slot forever.
     KeepsPrefetched,
-    /// Starts a granted attempt although the worker's resources do not suffice (M2).
+    /// Starts a granted attempt although the worker's resources do not suffice.
     TrustsTheGrant,
-    /// Forgets the devices of the attempts that an external worker brings along (M2).
+    /// Forgets the devices of the attempts that an external worker brings along.
     ForgetsMovedDevices,
-    /// Reports that a worker would take a task for which it has no capacity (M6).
+    /// Reports that a worker would take a task for which it has no capacity.
     WaitsWithoutReason,
-    /// Lets small tasks overtake a large one forever (M3).
+    /// Lets small tasks overtake a large one forever.
     NeverEarmarks,
-    /// Lets tenants take turns, whatever they hold (M7).
+    /// Lets tenants take turns, whatever they hold.
     IgnoresShares,
-    /// Lets any task with a time limit pass an earmark (M8).
+    /// Lets any task with a time limit pass an earmark.
     BackfillsTooLong,
-    /// Lets the small tasks of other tenants overtake a large one forever (M9).
+    /// Lets the small tasks of other tenants overtake a large one forever.
     YieldsToAllTenants,
-    /// Lets small members take all places of a job while a large one waits (M3).
+    /// Lets small members take all places of a job while a large one waits.
     KeepsNoPlaceInJob,
-    /// Keeps CPUs idle for a task that waits for a GPU (M4).
+    /// Keeps CPUs idle for a task that waits for a GPU.
     EarmarksEverything,
-    /// Keeps the CPUs of a waiting parent (M5).
+    /// Keeps the CPUs of a waiting parent.
     LendsNoProcessors,
-    /// Lets further parents overtake a task that has given its permits back (M5).
+    /// Lets further parents overtake a task that has given its permits back.
     EarmarksOnlyWithPermits,
     /// Leaves the date out of the entries, so that decisions use an old one or none (D16).
     TellsNoDate,
@@ -159,9 +159,9 @@ tenure_state::deliberate_bugs! {
     TakesWorkWhileQuiescing,
     /// Counts the timeout of a call to a sharded actor from its arrival, however long it has travelled (H22).
     BeginsLateCalls,
-    /// Lets a subscriber ignore that the events of a sharded actor have skipped an offset (H23).
+    /// Lets a subscriber ignore that the events of a sharded actor have skipped an offset.
     HidesLostEvents,
-    /// Lets a subscriber continue with the next instance of a sharded actor without a gap (H23).
+    /// Lets a subscriber continue with the next instance of a sharded actor without a gap.
     ResumesWithoutGap,
     /// Lets archived tasks leave memory as soon as one voter has written them (A1).
     ArchivesOnOneDisk,
@@ -183,15 +183,15 @@ tenure_state::deliberate_bugs! {
     RenewalsWaitForDisks,
     /// Confirms a renewal although another leader may have been elected before it was sent (F41).
     RenewsWithoutQuorum,
-    /// Lets a leader with a slow disk give up its role although the other disks are too slow for an election (E8).
+    /// Lets a leader with a slow disk give up its role although the other disks are too slow for an election.
     LeavesSlowQuorum,
-    /// Keeps a link on which nothing is acknowledged for longer than a session lasts (F42).
+    /// Keeps a link on which nothing is acknowledged for longer than a session lasts.
     KeepsStalledLinks,
-    /// Counts a worker death against tasks although their worker has only lost contact (D56).
+    /// Counts a worker death against tasks although their worker has only lost contact.
     BlamesTasksForLostContact,
-    /// Gives tasks to a flapping worker as to any other (M16).
+    /// Gives tasks to a flapping worker as to any other.
     NeverPausesWorkers,
-    /// Lets results that did not fit on a congested link wait for the next renewal (F43).
+    /// Lets results that did not fit on a congested link wait for the next renewal.
     ResultsWaitForRenewals,
     /// Reports an outcome without waiting for the copy of its output (O1).
     ReportsBeforeCopying,
@@ -211,11 +211,11 @@ tenure_state::deliberate_bugs! {
     EvictsOnlyCopies,
     /// Never looks for the outputs that were lost with a node (O9).
     NeverAudits,
-    /// Lets a voter that shuts down count on the voters from which it has heard nothing (F47).
+    /// Lets a voter that shuts down count on the voters from which it has heard nothing.
     ReliesOnSilentVoters,
-    /// Lets a voter that shuts down also wait for the nodes that have finished (F47).
+    /// Lets a voter that shuts down also wait for the nodes that have finished.
     AwaitsFinishedNodes,
-    /// Lets a node without the log rely on the announcements of shutdowns, which it does not get (F48).
+    /// Lets a node without the log rely on the announcements of shutdowns, which it does not get.
     OverlooksLeavingNodes,
     /// Opens a link to a peer with another history, such as a clone from a drill (F45).
     ComparesNoHistories,
@@ -223,6 +223,6 @@ tenure_state::deliberate_bugs! {
     IgnoresCommitsOfPeers,
     /// Lets a node without the log forget the committed entries that masters have announced (F46).
     ForgetsAnnouncedCommits,
-    /// Writes the leader's own date into the log, although the majority of the voters has another one (D57).
+    /// Writes the leader's own date into the log, although the majority of the voters has another one.
     TrustsOwnClock,
 }

@@ -408,7 +408,7 @@ pub enum MasterCommand {
     /// its id yet.
     ///
     /// Changes nothing unless that submission created the task, the task waits for its first attempt and the worker's
-    /// session exists (D8).
+    /// session exists.
     AssignSubmitted {
         /// The submission and the position of the task in it.
         ticket: Ticket,
@@ -445,12 +445,12 @@ pub enum MasterCommand {
         /// The GPUs.
         gpus: super::GpuSet,
     },
-    /// Puts a task on standby: it leaves its permits to other tasks, because no worker has capacity for it (M15).
+    /// Puts a task on standby: it leaves its permits to other tasks, because no worker has capacity for it.
     PassOver {
         /// The task.
         task: TaskId,
     },
-    /// Withdraws the worker death that was counted for a lost attempt, because its process has only lost contact (D56).
+    /// Withdraws the worker death that was counted for a lost attempt, because its process has only lost contact.
     /// Changes nothing if no death was counted for this attempt.
     Excuse {
         /// The task.
@@ -486,7 +486,7 @@ numbered_in_old_form! {
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.
         pub resources: Resources,
-        /// The resources of its attempts that wait for other tasks. Their CPUs are lent to other attempts (M5).
+        /// The resources of its attempts that wait for other tasks. Their CPUs are lent to other attempts.
         pub held_by_parents: Resources,
         /// The module of the function that handles a task kind. A kind without an entry accepts any module.
         pub modules: BTreeMap<String, String>,
@@ -497,7 +497,7 @@ numbered_in_old_form! {
         2 => pub zone_label: Option<Box<str>>,
         /// The limits on the tasks that the worker accepts while parents wait on it.
         8 => pub nesting: Option<super::Nesting>,
-        /// The number of attempts that may wait at its node for a slot (D43).
+        /// The number of attempts that may wait at its node for a slot.
         9 => pub prefetch: u32,
         /// The capacity for further resource holders, which are tasks that would keep resources while they wait for
         /// other tasks. It applies while waiting parents keep resources on this worker.
@@ -512,8 +512,7 @@ numbered_in_old_form! {
 }
 
 impl WorkerOffer {
-    /// Returns true unless the task and the worker each name a module for this kind, and the two differ (D61 in
-    /// `docs/internals/rules.md`).
+    /// Returns true unless the task and the worker each name a module for this kind, and the two differ.
     #[must_use]
     pub fn has_module(&self, kind: &str, module: Option<&str>) -> bool {
         module.is_none_or(|called| self.modules.get(kind).is_none_or(|defined| defined == called))

@@ -21,7 +21,7 @@
 //! * A lock or other primitive that was held stays held, with the same fencing token, for the time to live of its
 //!   session. It satisfies no condition of a transaction.
 //! * At-most-once work that the lost cluster may have done waits for an operator (F34).
-//! * So do the undo tasks and the at-most-once children of its workflows (W15).
+//! * So do the undo tasks and the at-most-once children of its workflows.
 
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@
 //! # Invariants
 //!
 //! * Each finished task has a serial number, which is the same on all nodes and one greater than the number of the task
-//!   that finished before it. Only a recovery or a restore skips numbers (D28 in `docs/internals/rules.md`). So a node
-//!   knows which tasks it has stored and which it has missed, and a search can continue at another node.
+//!   that finished before it. Only a recovery or a restore skips numbers. So a node knows which tasks it has stored and
+//!   which it has missed, and a search can continue at another node.
 
 #![allow(clippy::too_many_arguments, reason = "the facts that all tasks have are cheaper as required fields")]
 

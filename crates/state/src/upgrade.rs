@@ -46,7 +46,7 @@ impl State {
     }
 
     /// Returns true if a worker accepts tasks. A worker that is shutting down offers zero `slots`, but may still accept
-    /// the children of its running tasks (D42).
+    /// the children of its running tasks.
     pub(super) fn has_slots(&self, offer: &WorkerOffer) -> bool {
         if self.rules().counts_slots_for_children() { offer.capacity() > 0 } else { offer.slots > 0 }
     }

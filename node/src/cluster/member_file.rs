@@ -13,7 +13,7 @@
 //! * The file is replaced durably as soon as another member is known. An invalid line is skipped.
 //! * The list begins with the nodes that hold the log. They stay until they join another cluster or another node takes
 //!   their address. A node that sees no others may need them later, and a leader that restarts must know the address of
-//!   a voter that died before (F27 in `docs/internals/rules.md`).
+//!   a voter that died before.
 //! * The list has only a sample of the other members, so nodes that join a large cluster cause no writes. These members
 //!   stay until gossip forgets them, because a whole cluster may be stopped and started again, with some nodes at other
 //!   addresses.

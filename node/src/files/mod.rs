@@ -1,8 +1,8 @@
 //! The files of tasks on a running node: stored outputs, uploads, the logs of failed attempts, and the history.
 //!
-//! The state machine [`FileReplica`](tenure_protocol::files::FileReplica) decides which files are copied, handed over, evicted
-//! and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and [`requests`]
-//! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
+//! The state machine [`FileReplica`](tenure_protocol::files::FileReplica) decides which files are copied, handed over,
+//! evicted and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and
+//! [`requests`] performs its requests. The [`history`] has a replication of its own.
 //!
 //! For example, a command prints a large output. This node writes it to its own directory of files, which is the
 //! `OutputStore`, despite that name. The machine then asks for a second copy, and the code here sends it to another

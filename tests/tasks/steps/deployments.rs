@@ -1,4 +1,4 @@
-//! Tests of tasks that wake up under changed code, and of waits that give their signals back (W23, W26, W29).
+//! Tests of tasks that wake up under changed code, and of waits that give their signals back (W29).
 
 use std::time::Duration;
 

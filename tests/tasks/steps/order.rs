@@ -1,4 +1,4 @@
-//! Tests of the order in which parallel branches finish, which must be the same in every attempt (W23).
+//! Tests of the order in which parallel branches finish, which must be the same in every attempt.
 
 use std::time::Duration;
 

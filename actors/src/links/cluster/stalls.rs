@@ -1,8 +1,8 @@
 //! Detection of stalled links, on which the peer's kernel acknowledges nothing.
 //!
 //! Suppose that a NAT or a firewall forgets a connection. It drops all further packets of that connection, but it would
-//! let a new one through. So the dialler connects again as soon as a link stalls, and the new link replaces the old one
-//! (F42 in `docs/internals/rules.md`). Until then the old link stays, because it may only have lost a few packets.
+//! let a new one through. So the dialler connects again as soon as a link stalls, and the new link replaces the old
+//! one. Until then the old link stays, because it may only have lost a few packets.
 //!
 //! A *target* is an address to which this process keeps a link, and its *dialler* is the task that connects to it. This
 //! file only marks a link as stalled and wakes the diallers.

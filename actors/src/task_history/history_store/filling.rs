@@ -16,7 +16,7 @@
 //!
 //! # Invariants
 //!
-//! * An excerpt keeps its age, and brings back no expired or erased task (O7 in `docs/internals/rules.md`).
+//! * An excerpt keeps its age, and brings back no expired or erased task.
 //! * A gap shrinks from its newest end, until the limits of age and size remove an excerpt. So filling terminates,
 //!   however much history the other node keeps.
 

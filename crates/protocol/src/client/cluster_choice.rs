@@ -1,4 +1,4 @@
-//! The choice of one cluster by a client with several addresses (Q6 in `docs/internals/rules.md`).
+//! The choice of one cluster by a client with several addresses.
 //!
 //! Suppose that one of three nodes is rebuilt with an empty disk, and creates a cluster of its own. A client that used
 //! both clusters would lose its locks, and see its keys vanish. So the client stays with the first cluster that serves

@@ -45,7 +45,7 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// This process is one of many that lose the master together. It retries less often, by this factor (F38).
+    /// This process is one of many that lose the master together. It retries less often, by this factor.
     Crowd(u32),
     /// A master has announced itself, so calls that are waiting for one are sent immediately.
     MasterAnnounced,

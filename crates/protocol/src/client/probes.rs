@@ -1,4 +1,4 @@
-//! Probes of the nodes at which queries wait (Q2 in `docs/internals/rules.md`).
+//! Probes of the nodes at which queries wait.
 //!
 //! Suppose that a client waits for the result of a task, with a query that a node answers only when the task ends.
 //! Until then that node sends nothing, exactly like a node that is frozen. So the client regularly sends each such node

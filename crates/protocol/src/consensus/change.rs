@@ -198,7 +198,7 @@ impl Consensus {
     }
 
     /// Returns true if a leader has told this node that it has no place in a configuration which is newer than any that
-    /// the node knows (C6).
+    /// the node knows.
     #[must_use]
     pub fn is_dismissed(&self) -> bool {
         self.confs.last().is_some_and(|(since, _)| *since < self.excluded_at)
@@ -262,7 +262,7 @@ impl Consensus {
     }
 
     /// Tells a node that it is neither a voter nor a learner in the committed configuration, so that a removed node
-    /// stops asking for votes (C6).
+    /// stops asking for votes.
     pub(super) fn answer_outsider(&self, from: NodeId, effects: &mut Vec<Effect>) {
         let Some((since, conf)) = self.confs.last() else { return };
         if self.role == Role::Leader && *since <= self.commit.index && !quorum::holds(conf, from) {
@@ -289,9 +289,9 @@ impl Consensus {
 
     /// Handles the message that this node has no place in the configuration that begins at `config`.
     ///
-    /// If this node knows a newer configuration, the leader is behind and the message is ignored (F21). The message may
-    /// also be wrong. So it counts only until a leader sends entries, and it is ignored if this node follows another
-    /// leader of the same epoch or a later one.
+    /// If this node knows a newer configuration, the leader is behind and the message is ignored. The message may also
+    /// be wrong. So it counts only until a leader sends entries, and it is ignored if this node follows another leader
+    /// of the same epoch or a later one.
     pub(super) fn on_not_member(&mut self, from: NodeId, epoch: Epoch, config: Index, effects: &mut Vec<Effect>) {
         let is_led_by_another = epoch <= self.hard.epoch && self.leader.is_some_and(|leader| leader != from);
         if is_led_by_another || config.0 > INDEX_MAX {

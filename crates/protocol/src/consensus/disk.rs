@@ -172,8 +172,8 @@ impl Consensus {
         (self.hard_seq > self.durable_seq).then_some(self.hard_seq)
     }
 
-    /// Returns the batch that must be durable before the log up to `index` may be acknowledged (F19 in
-    /// `docs/internals/rules.md`). `None` if there is none.
+    /// Returns the batch that must be durable before the log up to `index` may be acknowledged. `None` if there is
+    /// none.
     pub(super) fn log_pending(&self, index: Index) -> Option<u64> {
         let log = if index <= self.log.durable() {
             None
@@ -194,7 +194,7 @@ impl Consensus {
     }
 
     /// Returns the time at which the oldest batch will have waited for one election timeout. The disk then counts as
-    /// stalled (E8).
+    /// stalled.
     pub(super) fn stalls_at(&self) -> Nanos {
         self.pending.front().map_or(Nanos::NEVER, |oldest| oldest.at + self.profile.election_timeout)
     }

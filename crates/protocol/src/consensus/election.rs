@@ -40,7 +40,7 @@
 //! * A message with the same epoch never clears a vote.
 //! * A sticky node neither counts its own pre-vote nor starts an election (F3).
 //! * A pre-vote request changes neither the epoch nor the vote of its receiver. It delays the receiver's own pre-vote
-//!   by at most a heartbeat interval, and not at all after four election timeouts without a leader (E11).
+//!   by at most a heartbeat interval, and not at all after four election timeouts without a leader.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ impl Consensus {
     }
 
     /// Starts a pre-vote, because no leader was heard for a while (E3). A node with a stalled disk, or one that is
-    /// about to stop, does so only if there was no leader for four election timeouts (E8, F29).
+    /// about to stop, does so only if there was no leader for four election timeouts.
     fn on_election_deadline(&mut self, effects: &mut Vec<Effect>) {
         self.deadline = self.draw_deadline();
         // The disk is still writing this node's vote. Another election would only make that vote worthless (E12).
@@ -207,7 +207,7 @@ impl Consensus {
         }
     }
 
-    /// Gives a node whose pre-vote this node has granted a heartbeat interval to ask for votes (E11).
+    /// Gives a node whose pre-vote this node has granted a heartbeat interval to ask for votes.
     ///
     /// Two nodes whose pre-votes cross would both become candidates, split the votes, and wait for E/2 or more. So only
     /// the one with the newer log continues, or with equal logs the one with the higher id. A link keeps the order of
@@ -367,7 +367,7 @@ impl Consensus {
         }
     }
 
-    /// Handles a suspicion from gossip (E9). If the suspect is the leader, the next pre-vote starts sooner. A suspicion
+    /// Handles a suspicion from gossip. If the suspect is the leader, the next pre-vote starts sooner. A suspicion
     /// never ends a promise or a lease.
     ///
     /// All nodes learn of a suspicion at about the same time, and candidates that start at the same time split the

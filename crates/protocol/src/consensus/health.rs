@@ -2,8 +2,7 @@
 //!
 //! If the disk, the links or the event loop of a leader become slow, the leader is not dead, so no node suspects it.
 //! But the whole cluster is slow, until the leader stalls for an election timeout and an election follows. The leader
-//! notices the problem earlier than the others, and transfers its leadership while it still can (E8 in
-//! `docs/internals/rules.md`).
+//! notices the problem earlier than the others, and transfers its leadership while it still can.
 //!
 //! It measures three *signs* of slowness (`Symptom` in the code) as durations, and the worst one counts. Start reading
 //! at `check_health`.

@@ -112,7 +112,7 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// Gossip suspects that a node is dead. If it is the leader, a pre-vote may start sooner (E9).
+    /// Gossip suspects that a node is dead. If it is the leader, a pre-vote may start sooner.
     Suspected {
         /// The suspected node.
         node: NodeId,
@@ -236,7 +236,7 @@ pub enum Effect {
 pub enum HandOverCause {
     /// The caller asked for it, because this node stops or an operator wants it.
     Told,
-    /// This leader is slow. Contains the worst symptom and its size (E8).
+    /// This leader is slow. Contains the worst symptom and its size.
     Slow(Symptom, Duration),
 }
 

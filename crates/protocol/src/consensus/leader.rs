@@ -14,7 +14,7 @@
 //! * `oldest()` is the time at which the oldest unanswered append was sent. `lose_flight()` counts the unanswered
 //!   appends as lost, so that they are sent again.
 //!
-//! `self.hard` is Raft's hard state: the current epoch and this node's vote. Codes such as R8 refer to
+//! `self.hard` is Raft's hard state: the current epoch and this node's vote. Codes such as R7 refer to
 //! `docs/internals/rules.md`.
 //!
 //! # Invariants
@@ -22,8 +22,8 @@
 //! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
 //!   (Raft dissertation, section 3.6.2).
 //! * The leader counts its own log only as far as it is on its own disk.
-//! * The data in flight to one follower is bounded (R8 in `docs/internals/rules.md`). So is the uncommitted part of the
-//!   log, and the part that the leader's own disk lacks.
+//! * The data in flight to one follower is bounded. So is the uncommitted part of the log, and the part that the
+//!   leader's own disk lacks.
 
 use bytes::Bytes;
 
@@ -100,7 +100,7 @@ impl Consensus {
 
     /// Sends a heartbeat to every follower. New entries replace the heartbeat, unless earlier entries are unanswered
     /// for a heartbeat interval. Their answers may wait for a slow disk, and a slow disk of a follower must not depose
-    /// the leader (F19).
+    /// the leader.
     pub(super) fn heartbeat_all(&mut self, effects: &mut Vec<Effect>) {
         self.heartbeat_due = self.now + self.profile.heartbeat;
         for at in 0..self.peers.len() {
@@ -123,15 +123,15 @@ impl Consensus {
     }
 
     /// Returns true if the entry at `first` has been in flight long enough to be sent again. It may only be waiting for
-    /// the follower's disk, so a large entry is repeated at the same rate in bytes as a small probe (R11).
+    /// the follower's disk, so a large entry is repeated at the same rate in bytes as a small probe.
     fn may_resend(&self, at: usize, first: Index) -> bool {
         let bytes = if first > self.log.base().index { self.log.from(first).first().map_or(0, size) } else { 0 };
         let heartbeats = u32::try_from(bytes / PROBE_BYTES_MAX).unwrap_or(u32::MAX).min(RESEND_HEARTBEATS_MAX);
         self.peers[at].oldest().is_none_or(|sent| sent + self.profile.heartbeat * heartbeats <= self.now)
     }
 
-    /// Sends as many entries as the limits allow (R8), or announces the snapshot if the follower needs one. Returns
-    /// true if it sent an append.
+    /// Sends as many entries as the limits allow, or announces the snapshot if the follower needs one. Returns true if
+    /// it sent an append.
     fn send_entries(&mut self, at: usize, effects: &mut Vec<Effect>) -> bool {
         let mut has_sent = false;
         if matches!(self.peers[at].pace, ReplicationMode::Snapshot { .. })
@@ -281,14 +281,14 @@ impl Consensus {
         self.send_entries_or_commit(at, effects);
     }
 
-    /// Sends waiting entries. If there are none, makes sure that the follower learns the new commit index (R9).
+    /// Sends waiting entries. If there are none, makes sure that the follower learns the new commit index.
     fn send_entries_or_commit(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.send_entries(at, effects) {
             self.report_commit(at, effects);
         }
     }
 
-    /// Sends the commit index to the followers that have not received it with an append (R9).
+    /// Sends the commit index to the followers that have not received it with an append.
     pub(super) fn tell_commit(&mut self, effects: &mut Vec<Effect>) {
         self.tell_at = Nanos::NEVER;
         for at in 0..self.peers.len() {
@@ -299,7 +299,7 @@ impl Consensus {
     }
 
     /// Tells a follower that `index` is committed, if it holds that entry and does not know it yet. The follower is
-    /// about to wait for it (R9).
+    /// about to wait for it.
     pub(super) fn tell_commit_to(&mut self, node: NodeId, index: Index, effects: &mut Vec<Effect>) {
         let awaits = |peer: &FollowerProgress| peer.node == node && peer.told < index.min(peer.matched);
         if let Some(at) = self.peers.iter().position(awaits) {
@@ -425,19 +425,19 @@ fn size(entry: &Entry) -> usize {
 /// A new commit index is sent with the next append, or alone after this fraction of a heartbeat interval. Under load
 /// this halves the messages per write, and no follower learns of a commit later than that.
 const COMMIT_DELAY_DIVISOR: u32 = 16;
-/// The largest number of entries in one message (R8).
+/// The largest number of entries in one message.
 const MESSAGE_ENTRIES_MAX: usize = 512;
-/// The largest size of the entries in one message, in bytes. A single entry may be larger (R8, F14).
+/// The largest size of the entries in one message, in bytes. A single entry may be larger.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 /// The largest size of the entries in a probe, in bytes. A single entry may be larger. Probes are small because they
 /// are sent again and again to a follower whose disk hangs.
 const PROBE_BYTES_MAX: usize = 16 * 1024;
 /// The longest wait before a large entry is sent again, in heartbeat intervals.
 const RESEND_HEARTBEATS_MAX: u32 = 64;
-/// The largest size of uncommitted commands, in bytes. No-ops and entries of earlier leaders do not count (F22).
+/// The largest size of uncommitted commands, in bytes. No-ops and entries of earlier leaders do not count.
 const UNCOMMITTED_MAX: usize = 8 * 1024 * 1024;
-/// The largest size of commands that wait for the leader's own disk, in bytes (F22). They can be committed already, if
-/// a quorum of other disks is faster. It is far below the limit at which the store fails.
+/// The largest size of commands that wait for the leader's own disk, in bytes. They can be committed already, if a
+/// quorum of other disks is faster. It is far below the limit at which the store fails.
 const UNSAVED_MAX: usize = 128 * 1024 * 1024;
 /// Additional space for urgent commands, in bytes. Callers check [`Consensus::has_room`] before they propose anything
 /// else.

@@ -60,8 +60,8 @@ pub enum Message {
     /// because `index` only grows.
     SnapshotReply(SnapshotReply),
     /// Tells a node that it has no place in the committed configuration that begins at `config`. The node then stops
-    /// asking for votes, unless it knows a newer configuration (C6, F21 in `docs/internals/rules.md`). If lost, the
-    /// node asks again and is told again. If repeated, nothing changes.
+    /// asking for votes, unless it knows a newer configuration. If lost, the node asks again and is told again. If
+    /// repeated, nothing changes.
     NotMember {
         /// The leader's epoch.
         epoch: Epoch,

@@ -136,7 +136,7 @@ pub struct Consensus {
 
     commit: LogId,
     applied: Index,
-    /// True while the caller needs more time for the entry after `applied` (R9b).
+    /// True while the caller needs more time for the entry after `applied`.
     is_applying_paused: bool,
     /// The durable snapshot of this node.
     snapshot: Option<SnapMeta>,
@@ -161,7 +161,7 @@ pub struct Consensus {
     /// known.
     election_grace: Duration,
     /// The index of a configuration that does not include this node, according to a leader. If it is newer than all
-    /// configurations in `confs`, this node has been removed (`is_dismissed`, C6).
+    /// configurations in `confs`, this node has been removed (`is_dismissed`).
     excluded_at: Index,
     /// The responses in the current election or pre-vote. True means that the voter has granted its vote.
     votes: Vec<(NodeId, bool)>,
@@ -308,7 +308,8 @@ impl Consensus {
     }
 
     /// Joins a new cluster with its genesis (F1). Returns the number of the batch with which the genesis becomes
-    /// durable. Returns `None` if this node is in a cluster already or has halted.
+    /// durable. Returns `None` if this node is in a cluster already or has halted. A node that is not among the voters
+    /// starts no election, but responds to vote requests.
     pub fn adopt_genesis(&mut self, now: Nanos, genesis: &Genesis, effects: &mut Vec<Effect>) -> Option<u64> {
         if self.is_founded() || self.role == Role::Halted {
             return None;
@@ -367,7 +368,7 @@ impl Consensus {
     }
 
     /// Sets whether a client of this node waits for commits. If so, the leader reports each commit immediately instead
-    /// of with the next append (R9). The leader learns this from the node's next reply.
+    /// of with the next append. The leader learns this from the node's next reply.
     pub fn want_commits(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
     }
@@ -403,7 +404,7 @@ impl Consensus {
     }
 
     /// Notes that this node is about to stop. It then refuses to be a transfer target, and it starts an election only
-    /// if the cluster has had no leader for long (F29).
+    /// if the cluster has had no leader for long.
     pub fn leave(&mut self) {
         self.is_leaving = true;
     }

@@ -228,9 +228,8 @@ impl FollowerProgress {
     }
 
     /// Returns true if the follower was heard within this time and also takes new entries. Heartbeats are answered
-    /// without the disk (F19), so a response alone does not show that the disk works. The result is false if the
-    /// follower has lacked entries up to `durable`, which are on the leader's disk, for that time and has acknowledged
-    /// none.
+    /// without the disk, so a response alone does not show that the disk works. The result is false if the follower has
+    /// lacked entries up to `durable`, which are on the leader's disk, for that time and has acknowledged none.
     pub(super) fn keeps_up(&self, now: Nanos, within: Duration, durable: Index) -> bool {
         self.was_heard(now, within) && (self.matched >= durable || now <= self.took + within)
     }
@@ -241,9 +240,9 @@ impl FollowerProgress {
     }
 }
 
-/// The largest number of appends in flight to one follower (R8).
+/// The largest number of appends in flight to one follower.
 pub(super) const APPENDS_MAX: usize = 64;
-/// The largest number of bytes in flight to one follower (R8).
+/// The largest number of bytes in flight to one follower.
 pub(super) const BYTES_MAX: usize = 384 * 1024;
 /// With this many appends in flight, new proposals wait for a response and are then sent together. That gives fewer and
 /// larger messages, and a delay of less than one round trip.

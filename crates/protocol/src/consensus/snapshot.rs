@@ -93,8 +93,8 @@ impl Consensus {
         self.confs.drain(..old);
     }
 
-    /// Announces the snapshot to a follower that needs entries from before the base (S2). This is repeated once per
-    /// election timeout (F23). `at` is the index of the follower in `peers`.
+    /// Announces the snapshot to a follower that needs entries from before the base. This is repeated once per election
+    /// timeout. `at` is the index of the follower in `peers`.
     pub(super) fn announce(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(meta) = self.snapshot.clone() else { return };
         let peer = &mut self.peers[at];

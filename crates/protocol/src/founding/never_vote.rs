@@ -1,6 +1,6 @@
 //! Bootstrap on a node that must never vote (`--never-vote`). The initial voters are the first nodes of the join list,
 //! and a founder needs the promise of each. So such a node withholds its promise until it knows that it is not among
-//! them (F35 in `docs/internals/rules.md`).
+//! them.
 //!
 //! Suppose that an operator starts a spot instance with `--never-vote`, but puts it first in the join list of a new
 //! cluster. The *founder*, the node that proposes the new cluster, would make it a voter. Before it proposes, the

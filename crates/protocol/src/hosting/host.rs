@@ -199,7 +199,7 @@ impl ActorHost {
             }
             HostInput::ReportVerdicts(number, Verdicts { accepted, taken }) => {
                 for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(accepted) {
-                    // The callers of the other messages have stopped waiting since the batch was fetched (H21).
+                    // The callers of the other messages have stopped waiting since the batch was fetched.
                     if let (Some(taken), Some(HostedBatch::Announced(batch))) = (&taken, self.batches.get_mut(&id)) {
                         batch.messages.retain_mut(|message| {
                             let found = taken.iter().find(|(id, _)| *id == message.id);

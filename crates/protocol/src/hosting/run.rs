@@ -8,6 +8,9 @@
 //! one-way. The *effects* of a turn are the messages, tasks and timers that it creates. Two versions occur here: the
 //! version of the actor's code, which is stored with each state that it writes, and the cluster version.
 //!
+//! No turn uses a state of a higher version than its code, or one that its code cannot read whole. A call then fails,
+//! and any other message waits.
+//!
 //! # Invariants
 //!
 //! * A failed turn leaves no trace: the next turn sees the state from before it (H6 in `docs/internals/rules.md`).

@@ -131,7 +131,7 @@ impl Master {
     }
 
     /// Handles an attempt that a worker gives up. If it has been taken back already, the message proves that the worker
-    /// did not die. The master then *excuses* the attempt, so that no death counts against its task (D56).
+    /// did not die. The master then *excuses* the attempt, so that no death counts against its task.
     pub(super) fn on_hand_back(&mut self, node: NodeId, task: TaskId, fence: Fence, never_started: bool) {
         if let Some(worker) = self.workers.get_mut(&node)
             && worker.ledger.granted(fence) == Some(task)
@@ -415,7 +415,7 @@ impl Master {
     ///
     /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire
     /// over one renewal period. A task that moved immediately could go from one dead worker to the next, and fail as
-    /// the cause of their deaths (D27).
+    /// the cause of their deaths.
     pub(super) fn scale_loss_pause(&mut self, nodes: usize) {
         // `stretch` is the factor by which a large cluster lengthens the renewal period, so this is two such periods.
         let renewals = if nodes <= FEW_NODES { 0 } else { 2 * stretch(nodes) };

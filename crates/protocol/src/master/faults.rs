@@ -24,9 +24,8 @@
 //!
 //! # Invariants
 //!
-//! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10 in
-//!   `docs/internals/rules.md`).
-//! * A place counts as failing only after the same work has succeeded elsewhere (M11).
+//! * A failure counts for one work, at the worker that ran the attempt or at its GPUs.
+//! * A place counts as failing only after the same work has succeeded elsewhere.
 //! * A success at the place, or a new session of the worker, ends a fault. Otherwise the fault remains as long as one
 //!   of its tasks is unfinished.
 
@@ -104,7 +103,7 @@ pub(super) struct FaultRecord {
     /// True if an earlier master has found that the place fails.
     is_inherited: bool,
     /// True if the worker allows no retries by default, so that a failed probe could end its task. Such a place gets no
-    /// probes (D34).
+    /// probes.
     lacks_retries: bool,
     /// The times of the first and of the last failure.
     since: ClusterTime,

@@ -93,7 +93,7 @@ pub(super) enum LedgerStage {
     /// A grant is in flight through the log.
     Reserved,
     Running,
-    /// The attempt still has its grant, but its result is proposed (J12 in `docs/internals/rules.md`).
+    /// The attempt still has its grant, but its result is proposed.
     Finishing,
     /// The attempt has lost its grant, and may still run.
     Stopping,

@@ -335,7 +335,7 @@ impl LiveTasks {
     }
 
     /// Makes a task of `attempted` ready, or lets it wait until `not_before`. If its last attempt was lost, it also
-    /// waits until `loss_pause` has passed since that loss (D27 in `docs/internals/rules.md`).
+    /// waits until `loss_pause` has passed since that loss.
     pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         self.unqueue(id);
         let Some(item) = self.attempted.get_mut(&id) else { return };

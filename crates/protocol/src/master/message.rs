@@ -43,8 +43,7 @@ pub enum Input {
         leases: Vec<(WorkerRenewal, Option<Lease>)>,
     },
     /// Tasks whose submission is about to become an entry. The entry waits for the response,
-    /// [`crate::replica::Input::Placed`]. Tasks that can be granted immediately are granted in the same entry (D8 in
-    /// `docs/internals/rules.md`).
+    /// [`crate::replica::Input::Placed`]. Tasks that can be granted immediately are granted in the same entry.
     Submitting {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,

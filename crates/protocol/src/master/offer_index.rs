@@ -82,7 +82,7 @@ pub(super) struct OfferEntry {
 /// The position of a worker among those that can take a task. The worker with the smallest rank gets the next task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LoadRank {
-    /// True if its slots are taken, and it would only prefetch the task (D44 in `docs/internals/rules.md`).
+    /// True if its slots are taken, and it would only prefetch the task.
     pub(super) is_busy: bool,
     /// The nesting depths of the tasks that it does not accept; a child task is one level deeper than its parent. A
     /// worker closes a depth because of the parents that wait on it for their children. This field is compared before

@@ -17,8 +17,7 @@
 //!
 //! # Invariants
 //!
-//! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21 in
-//!   `docs/internals/rules.md`).
+//! * As long as a worker reports, the log eventually holds the offer of its latest `Hello`.
 //! * As long as a node reports, the time to live of its session follows the size of the cluster. Shortening it is safe,
 //!   because the deadline of a session never moves back, and the worker uses the time to live of each individual
 //!   `Welcome`.

@@ -34,7 +34,7 @@
 //! * A worker gets no more attempts than it has slots, and only tasks whose kind and labels it offers. If slots belong
 //!   to certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
 //! * Prefetching is one exception: a worker that prefetches gets tasks for which no equally good worker has a free
-//!   slot. No task is prefetched ahead of a task that must wait for a slot (D44 in `docs/internals/rules.md`).
+//!   slot. No task is prefetched ahead of a task that must wait for a slot.
 //! * Failure hooks are the other exception: they may start out of turn or beyond the slots; see [`hooks`].
 //! * A worker at which parents wait gets a limited number of tasks of each nesting depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, the submitter with the smallest

@@ -1,10 +1,9 @@
 //! Shortcuts: three ways to save a task the time of one commit. No guarantee depends on them.
 //!
-//! * An *early grant* is in the log entry that records the task (D8 in `docs/internals/rules.md`). It lowers the
-//!   latency of a single task.
-//! * A *refill* gives a task's slot to the next task, in the entry that has the first task's result (J12). It speeds up
-//!   a job of short tasks.
-//! * A *prefetch* grants a task before its worker has a free slot (D44). It keeps an external worker busy.
+//! * An *early grant* is in the log entry that records the task. It lowers the latency of a single task.
+//! * A *refill* gives a task's slot to the next task, in the entry that has the first task's result. It speeds up a job
+//!   of short tasks.
+//! * A *prefetch* grants a task before its worker has a free slot. It keeps an external worker busy.
 //!
 //! To measure the gain of a shortcut, compare two release builds, in one of which its `may_…` function returns false.
 //! The gain shows best with short tasks, such as `tenure.echo`, on nodes with one slot each.

@@ -287,8 +287,7 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
     }
 }
 
-/// The maximum size of an entry with several commands, in bytes. An `Append` carries at least one whole entry (F14 in
-/// `docs/internals/rules.md`).
+/// The maximum size of an entry with several commands, in bytes. An `Append` carries at least one whole entry.
 const ENTRY_SIZE: usize = 192 * 1024;
 
 /// The maximum size of the waiting commands of one priority, in bytes. Further requests are refused as `Busy`.

@@ -143,7 +143,7 @@ pub enum Input {
     /// This node is about to stop. From here on, it starts an election only if the cluster has had no leader for long,
     /// and it is no transfer target. It keeps a leadership that it has until it is told to transfer it.
     Leave,
-    /// The shutdown of this node has made this progress. [`Status::is_needed`] says when the node may exit (F47).
+    /// The shutdown of this node has made this progress. [`Status::is_needed`] says when the node may exit.
     Depart(Departure),
     /// The master of this epoch has stopped, as the replica has requested before a leadership transfer.
     Surrendered {
@@ -273,9 +273,9 @@ pub struct Status {
     pub heard: Vec<NodeId>,
     /// On the leader: the other voters in `heard`, except those that should not take over because they shut down.
     pub successors: Vec<NodeId>,
-    /// True if this node has finished its work in a shutdown, but other nodes that shut down still need its vote (F47).
+    /// True if this node has finished its work in a shutdown, but other nodes that shut down still need its vote.
     pub is_needed: bool,
-    /// The least progress among the other nodes that shut down, for which the last host of an actor waits (F48).
+    /// The least progress among the other nodes that shut down, for which the last host of an actor waits.
     pub slowest_departure: Departure,
     /// The last entry that was removed from this node's log. The log begins after it.
     pub log_base: u64,
@@ -297,7 +297,7 @@ pub struct Status {
     /// and only a voter that still has the entry can become the master (F46).
     pub gone_back: Option<NodeId>,
     /// The nodes whose wall clocks differ from the majority of the voters, at most 16. A node without the log knows of
-    /// none (D57).
+    /// none.
     pub wrong_clocks: Vec<WrongClock>,
     /// The version of the cluster, as far as this node has applied the log.
     pub version: Version,

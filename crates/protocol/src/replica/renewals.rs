@@ -5,7 +5,7 @@
 //! 1. The leader checks that the session exists, and that no `Expire` which it has already proposed will end it.
 //! 2. It puts the renewal at the beginning of its next log entry, so the renewal precedes every later `Expire`.
 //! 3. It confirms the renewal as soon as a quorum has acknowledged a message that was sent after the request arrived.
-//!    Followers acknowledge heartbeats without waiting for their disks (F19 in `docs/internals/rules.md`).
+//!    Followers acknowledge heartbeats without waiting for their disks.
 //!
 //! If the entry is committed, the session has its new deadline. Otherwise the log continues with a new epoch, which
 //! gives every session its full time to live (F10). Step 3 proves that this epoch began after the request was sent.

@@ -201,7 +201,7 @@ impl Replica {
     }
 
     /// Attaches a repeated request to its earlier copy, if that copy has not been applied yet. A second copy in the log
-    /// would only delay the first one on a slow link or disk (R11). Returns false if there is no earlier copy.
+    /// would only delay the first one on a slow link or disk. Returns false if there is no earlier copy.
     fn attach_to_earlier_try(&mut self, waiter: WaitingRequest, write: (SessionId, Seq)) -> bool {
         let placed = self.placed.values_mut().flat_map(|(_, waiters)| waiters);
         let appended = placed.filter(|placed| placed.write == Some(write)).map(|placed| &mut placed.waiter);

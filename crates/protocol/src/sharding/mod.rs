@@ -32,7 +32,7 @@
 //!   condition `held` accepts the token of every instance until the grant of its shard ends (H19).
 //! * A key that moves waits only for its own actor, and shards that move do not wait for each other (H20).
 //! * A host begins no call after its timeout, and closes the reply port of a call that is cancelled (H22).
-//! * A subscriber gets each event once and in order, or a gap (H23).
+//! * A subscriber gets each event once and in order, or a gap.
 
 mod frames;
 mod host;

@@ -8,8 +8,7 @@
 //! # Invariants
 //!
 //! * An attempt holds its allocation until its handler has returned.
-//! * An attempt starts only if its amounts are free, and no GPU is in two allocations (M2 in
-//!   `docs/internals/rules.md`).
+//! * An attempt starts only if its amounts are free, and no GPU is in two allocations.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! Only a `Hello` carries the offer, and it may be lost. A `Welcome` does not name an offer, but it names the time of
 //! the request to which it responds. After a change, every request is a `Hello`, so the response to any later request
-//! confirms the change (D21 in `docs/internals/rules.md`).
+//! confirms the change.
 
 use crate::mutants::{Bug, is_on};
 use crate::types::Nanos;

@@ -3,7 +3,7 @@
 //! When a session expires, the cluster cannot know whether the machine has crashed, so it counts a worker death against
 //! each of its tasks, and a task fails after too many deaths. But the process may only have been frozen or cut off. It
 //! proves that it is alive: it hands these attempts back when it has a new session, and the cluster then withdraws the
-//! deaths (D56 in `docs/internals/rules.md`).
+//! deaths.
 //!
 //! The worker calls the methods in this order:
 //!

@@ -1,21 +1,20 @@
-//! The slots that the waiting handlers of a worker lend (D17 in `docs/internals/rules.md`).
+//! The slots that the waiting handlers of a worker lend.
 //!
 //! Suppose that a worker has four slots, and 1,000 tasks are ready, each of which submits a child and waits for it. A
 //! handler that waits for another task is called a *parent*. Four parents would fill the worker, and their children
 //! could never run. So a parent lends its slot while it waits.
 //!
 //! If any task could use the lent slot, it would only admit the next of the 1,000 parents. So at first the loan is
-//! *bounded*: the slot goes only to tasks of other depths, that is, other levels of nesting (D40).
+//! *bounded*: the slot goes only to tasks of other depths, that is, other levels of nesting.
 //!
 //! But a parent may also depend on a task of its own depth, for example on one that writes a key. So if a slot stays
-//! idle, one parent after another becomes *overdue*, and then lends to any task until its attempt ends (D41). `Loans`
-//! tracks the loans, and decides when the next parent is overdue.
+//! idle, one parent after another becomes *overdue*, and then lends to any task until its attempt ends. `Loans` tracks
+//! the loans, and decides when the next parent is overdue.
 //!
 //! `Stall` is a separate clock for parents that keep memory or devices while they wait (resource holders). Only slots
 //! are lent, so if such parents took all the memory, their children could never start. The master therefore admits a
 //! further resource holder only if it leaves a *margin* of those resources free. But a parent may be waiting for the
-//! very task that this rule delays. So the worker's offer reports a long wait, and the master then relaxes the rule
-//! (M14).
+//! very task that this rule delays. So the worker's offer reports a long wait, and the master then relaxes the rule.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,4 @@
-//! Prefetching: attempts that wait at the node until a fast external worker has a free slot (D43 in
-//! `docs/internals/rules.md`).
+//! Prefetching: attempts that wait at the node until a fast external worker has a free slot.
 //!
 //! A short task takes less time than the commit that refills its slot. Suppose that a worker with 4 slots finishes 40
 //! tasks in one [`WINDOW`]. That number is its *pace*. Its node then asks the master for 32 attempts beyond the slots,
@@ -119,7 +118,7 @@ impl Prefetch {
     }
 
     /// Handles the *loan* of a slot by a handler that waits for another task: pauses, and makes all recalls due. A lent
-    /// slot is meant for children, so it must not go to a prefetched attempt, which may be another parent (D40).
+    /// slot is meant for children, so it must not go to a prefetched attempt, which may be another parent.
     pub(super) fn on_loan(&mut self, now: Nanos) {
         if self.size > 0 {
             self.queued.iter_mut().for_each(|(due, _)| *due = now);

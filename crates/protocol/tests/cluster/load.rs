@@ -2,7 +2,7 @@
 //!
 //! | load | drawn | checked |
 //! |---|---|---|
-//! | slow disks | one, several or all, with syncs of up to five election timeouts | without another fault, no new epoch begins (E8), and one slow disk delays no write (R9a) |
+//! | slow disks | one, several or all, with syncs of up to five election timeouts | without another fault, no new epoch begins, and one slow disk delays no write (R9a) |
 //! | starved nodes | one, several or all | all invariants |
 //! | backlog | up to 3,000 tasks that no worker serves, purges, small quotas | a purge removes exactly the tasks that it names; a full cluster refuses only tasks |
 //!
@@ -100,7 +100,7 @@ impl Options {
             has_only_slow_disks: true,
             ..Self::calm(dice.pick(&[3, 3, 4, 5]))
         };
-        // A batch can wait for two syncs, and from four election timeouts on, the leader may give up its role (E8).
+        // A batch can wait for two syncs, and from four election timeouts on, the leader may give up its role.
         let mut disks = SlowDisks::draw(&calm, SECOND, dice);
         if dice.happens(400) {
             // One disk that is so slow that a write would show it.

@@ -167,7 +167,7 @@ pub struct Options {
     pub spare_gpus: u64,
     /// True if nodes run commands, which run until they are stopped.
     pub has_commands: bool,
-    /// True if the handlers of nodes return no effects, so that their results refill their slots (J12).
+    /// True if the handlers of nodes return no effects, so that their results refill their slots.
     pub has_plain_results: bool,
     /// The number of ZooKeeper's clients that make random requests. Without it, the nodes have no gateway.
     pub zookeeper: Option<usize>,

@@ -202,14 +202,14 @@ pub fn served(world: &World) -> Vec<usize> {
     (0..world.hosts.len()).filter(|at| is_served(&world.hosts[*at])).collect()
 }
 
-/// Checks that no node without its disk is still a voter, and that no voter change is incomplete (F27).
+/// Checks that no node without its disk is still a voter, and that no voter change is incomplete.
 fn every_seat_is_taken(world: &World) -> Verdict {
     let Some(conf) = &world.check.oracle.conf else { return Err("I11 nobody votes".into()) };
     let excluded = &world.check.oracle.state.roster().excluded;
     let may_vote = |id: NodeId| !conf.voters.contains(&id) && !excluded.contains(&id);
     let is_wanted =
         world.hosts.iter().any(|host| host.is_node && host.is_at_home && !host.voting.never && may_vote(host.id));
-    // A leader that has restarted does not know the address of a lost voter. So `replace_after` must have passed (F27).
+    // A leader that has restarted does not know the address of a lost voter. So `replace_after` must have passed.
     if !is_wanted || world.options.replace_after > world.options.end - world.options.faults - 10 * SECOND {
         return Ok(());
     }

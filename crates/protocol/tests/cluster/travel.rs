@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// Sends data on a forgotten link after this time. Only a host that dials its peer notices the stall (F42).
+    /// Sends data on a forgotten link after this time. Only a host that dials its peer notices the stall.
     fn send_in_vain(&mut self, from: usize, to: usize, wait: u64) {
         let holds_log = self.hosts[to].replica().is_some_and(|replica| replica.consensus().is_member());
         if let Some(link) = self.net.side(from, to).link.filter(|_| holds_log || !self.hosts[from].is_node) {

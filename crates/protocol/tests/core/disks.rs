@@ -1,5 +1,5 @@
-//! Clusters with slow disks: one, several or all of them. That is no reason for another leader (E8), a leader's own
-//! disk delays no write (R9a), and a leader that dies is replaced (E12).
+//! Clusters with slow disks: one, several or all of them. That is no reason for another leader, a leader's own disk
+//! delays no write (R9a), and a leader that dies is replaced (E12).
 
 use tenure_protocol::consensus::Input;
 use tenure_protocol::effects::Role;

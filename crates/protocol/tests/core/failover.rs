@@ -1,4 +1,4 @@
-//! Elections after the leader is killed, with many draws of the timers (E11).
+//! Elections after the leader is killed, with many draws of the timers.
 
 use tenure_protocol::consensus::Input;
 use tenure_protocol::{Incarnation, NodeId, Profile};

@@ -12,7 +12,7 @@
 //!
 //! The first attempt must end at the sleep, so that its slot becomes free. The step records a **halt**, which is the
 //! outcome with which the attempt ends, and its future never resolves. So the handler cannot catch the halt, and cannot
-//! take a branch that a later attempt would not take (W2 in `docs/internals/rules.md`).
+//! take a branch that a later attempt would not take.
 //!
 //! The remaining methods serve handlers that drop steps, for example in a `select!`. This is a **race**: one step wins,
 //! and the cluster stores which steps have lost, so that a later attempt takes the same branch. If a dropped step is a
@@ -25,7 +25,7 @@
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
 //!   There is one exception: if the code of a step has run and its outcome cannot be stored, that halt replaces the
 //!   first. Otherwise the next attempt would run this code again.
-//! * The future of the handler is dropped before the halt is reported (W4 on the same page).
+//! * The future of the handler is dropped before the halt is reported.
 //! * Only the handler's own future runs steps. So each halt is seen at the end of the same poll.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The steps that a handler awaits concurrently, and the order in which they return (W23 in `docs/internals/rules.md`).
+//! The steps that a handler awaits concurrently, and the order in which they return.
 //!
 //! Suppose that a handler races a signal against a timer, and the timer wins. Later the signal arrives, too, and the
 //! task runs again. Now both steps have a stored outcome, but the timer must win again, or the handler would take
@@ -494,7 +494,7 @@ impl OpenStep {
     }
 }
 
-/// Returns true if a step has ended, or its next try is due (W16 in `docs/internals/rules.md`).
+/// Returns true if a step has ended, or its next try is due.
 fn is_ready(record: &StepRecord) -> bool {
     // `is_resting` is true during the delay between a failed try and the next one.
     record.began.is_some() && (record.outcome.is_some() || (record.tries > 0 && !record.is_resting))

@@ -1,5 +1,4 @@
-//! Makes a race between steps, such as a `select!`, have the same winner in every attempt of a workflow (W28 in
-//! `docs/internals/rules.md`).
+//! Makes a race between steps, such as a `select!`, have the same winner in every attempt of a workflow.
 //!
 //! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The sleep still elapses in the cluster. A
 //! deployment then appends a step to the branch of `quote`. The next attempt runs the handler from its beginning, and

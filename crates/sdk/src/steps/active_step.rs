@@ -422,7 +422,7 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the step name for a pause. It is empty for a signal, because the cluster would otherwise consider the
-    /// signal's value unreadable (W21 in `docs/internals/rules.md`).
+    /// signal's value unreadable.
     fn name_in_pause(&self, kind: StepKind) -> &str {
         if kind == StepKind::Signal { "" } else { &self.name }
     }

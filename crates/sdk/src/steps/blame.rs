@@ -1,4 +1,4 @@
-//! The requests from which a replay learns whether the handler has caught an error (W9 in `docs/internals/rules.md`).
+//! The requests from which a replay learns whether the handler has caught an error.
 //!
 //! Suppose that a step has failed. If the handler has caught the error and continued, a replay must keep the error to
 //! take the same branch. If the error has ended the task, a replay must run the step again. So the attempt **blames**

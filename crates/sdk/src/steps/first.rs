@@ -1,8 +1,8 @@
 //! Races: the wait for the first of several signals, children and timers, which are called its sources.
 //!
 //! Suppose that a handler waits for the signal `approve` or the timer `end`. The attempt sends both names to the
-//! cluster, which picks the winner and stores it in the record of the wait (W17 in `docs/internals/rules.md`). This
-//! module then converts the winner's value with the function that the handler gave for that source.
+//! cluster, which picks the winner and stores it in the record of the wait. This module then converts the winner's
+//! value with the function that the handler gave for that source.
 //!
 //! The race is a step, so a later attempt finds its record and gets the same winner. The public methods only collect
 //! the sources, and `First::wait` does the work:

@@ -1,4 +1,4 @@
-//! The warnings about the rerun of a step in a paused task (W22 in `docs/internals/rules.md`).
+//! The warnings about the rerun of a step in a paused task.
 //!
 //! An operator who resumes a paused workflow may choose a `Remedy`, such as running one finished step again. The SDK
 //! and the HTTP server call `remedy_warning` before they send that request.

@@ -1,5 +1,4 @@
-//! Restarts: a handler starts its task over with a new input, under the same id and idempotency key (W19 in
-//! `docs/internals/rules.md`).
+//! Restarts: a handler starts its task over with a new input, under the same id and idempotency key.
 //!
 //! A restart is opened like a step, as an `ActiveStep`, but never returns to the handler. It *halts* the attempt
 //! instead: the code that polls the handler, called the *driver*, drops the handler and ends the attempt with a given

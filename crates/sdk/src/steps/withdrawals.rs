@@ -1,4 +1,4 @@
-//! The withdrawal of waits that the handler has dropped or has not reached (W26 in `docs/internals/rules.md`).
+//! The withdrawal of waits that the handler has dropped or has not reached.
 //!
 //! Suppose that a wait for the signal `item` loses a `select!`. The wait is still open in the cluster, and would take
 //! the next `item`, which a later wait expects. So the attempt **withdraws** it before any new work, and before it ends

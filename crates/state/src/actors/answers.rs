@@ -11,8 +11,7 @@
 //! # Invariants
 //!
 //! * The command that finishes an awaited task or call also turns each wait for it into a message in the waiting
-//!   actor's mailbox. So an answer arrives exactly once, even if the mailbox or the cluster is full (H13 in
-//!   `docs/internals/rules.md`).
+//!   actor's mailbox. So an answer arrives exactly once, even if the mailbox or the cluster is full.
 //! * Only the removal of its actor by an operator ends a wait without an answer.
 
 use bytes::Bytes;

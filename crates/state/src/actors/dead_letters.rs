@@ -9,10 +9,12 @@
 //! A message in a mailbox is called a *letter*. Its *position* is its sort key there, which equals its id unless it was
 //! replayed. Its *note* holds further facts, such as its origin.
 //!
+//! A message that its actor rejects is not retried. It becomes a dead letter like one that has used all its tries.
+//!
 //! # Invariants
 //!
 //! * A dead letter keeps its id, its origin and its idempotency key until an operator removes it, even through a
-//!   replay. So a client that repeats the key learns what has become of the message (H12 in `docs/internals/rules.md`).
+//!   replay. So a client that repeats the key learns what has become of the message.
 
 use super::bounds::MAX_MAILBOX_FOR_ACTORS;
 use super::notes::Note;

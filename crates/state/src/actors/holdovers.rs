@@ -14,7 +14,7 @@
 //! * A holdover begins in the same step as the release. It ends when the former host reports the batch, or when that
 //!   host's session ends.
 //! * A message fails after several hosts have taken it over and died. A host that releases a shard is alive, so its
-//!   takeover is not counted (H7).
+//!   takeover is not counted.
 
 use std::sync::Arc;
 

@@ -121,7 +121,7 @@ impl Actors {
     }
 
     /// Records that the actor has failed to handle the first letter. The letter is tried again after a delay if the
-    /// retry policy allows that, and is given up otherwise (H7).
+    /// retry policy allows that, and is given up otherwise.
     pub(super) fn fail_first(
         &mut self,
         actor: &ActorId,
@@ -143,7 +143,7 @@ impl Actors {
         self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });
     }
 
-    /// Removes a timer. If it has fired, its letter is removed, too (H8).
+    /// Removes a timer. If it has fired, its letter is removed, too.
     pub(super) fn cancel_timer(&mut self, actor: &ActorId, name: &Arc<str>) {
         if let Some(Timer::Fired(id)) = self.take_timer(actor, name)
             && !is_on(Bug::DeliversCancelledTimers)

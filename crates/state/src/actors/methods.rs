@@ -8,8 +8,8 @@
 //!
 //! # Invariants
 //!
-//! * A message is refused if its idempotency key belongs to another method (H9 in `docs/internals/rules.md`). Handling
-//!   it as a new message would repeat the effect of a method that was merely renamed.
+//! * A message is refused if its idempotency key belongs to another method. Handling it as a new message would repeat
+//!   the effect of a method that was merely renamed.
 //! * Only a reply with an idempotency key has a stored method.
 
 use std::sync::Arc;

@@ -25,7 +25,7 @@
 //! # Invariants
 //!
 //! * A message leaves its mailbox once, and after the earlier ones (H4, H5 in `docs/internals/rules.md`).
-//! * A reply is stored until its caller has it, or for the time that the caller has asked for (H9).
+//! * A reply is stored until its caller has it, or for the time that the caller has asked for.
 
 mod answers;
 pub(super) mod bounds;
@@ -229,9 +229,9 @@ impl Actors {
         }
     }
 
-    /// Returns true if a reply must stay after its caller has received it, because it holds an idempotency key (H9).
-    /// The key of a transient failure is freed instead, so that the caller can try again. There are two exceptions: a
-    /// failed singleton may have had effects, and a dead letter may be replayed.
+    /// Returns true if a reply must stay after its caller has received it, because it holds an idempotency key. The key
+    /// of a transient failure is freed instead, so that the caller can try again. There are two exceptions: a failed
+    /// singleton may have had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
         let is_key_freed = self.rules.frees_keys_of_failures()
             && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())

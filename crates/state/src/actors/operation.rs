@@ -45,8 +45,8 @@ pub enum ActorAction {
         /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
         messages: Vec<NewMessage>,
         /// Earlier calls to this kind whose replies the caller has received. These replies are deleted. A reply with an
-        /// idempotency key is deleted only if it is a transient failure (H9 in `docs/internals/rules.md`). An
-        /// unanswered call of a singleton is withdrawn in this way (H21).
+        /// idempotency key is deleted only if it is a transient failure. An unanswered call of a singleton is withdrawn
+        /// in this way.
         received: Vec<MessageId>,
     },
     /// Reports the work of a host. Each report is accepted or refused separately. Answered with

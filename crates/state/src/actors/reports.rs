@@ -159,7 +159,7 @@ impl State {
 
 impl Actors {
     /// Counts a host that takes over the first message from an earlier host. If too many hosts have done so, it fails
-    /// the message and returns false (H7).
+    /// the message and returns false.
     fn count_takeover(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
         // The pair is the number of takeovers so far, and the fencing token of the host that made the last one.
         match mailbox.takeovers {

@@ -1,4 +1,4 @@
-//! The policy by which a kind of actor tries a failed message again (H7 in `docs/internals/rules.md`).
+//! The policy by which a kind of actor tries a failed message again.
 //!
 //! Suppose that a durable actor's handler fails because a database is down. The message stays first in the mailbox, and
 //! is tried again after a pause. A *call* is a message whose sender waits for a reply. A *rejection* is a failure with

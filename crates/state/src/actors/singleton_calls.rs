@@ -1,4 +1,4 @@
-//! The calls of a singleton, which last only as long as their callers wait (H21 in `docs/internals/rules.md`).
+//! The calls of a singleton, which last only as long as their callers wait.
 //!
 //! A call gets the record of its reply as soon as it is appended. That record ends when the caller's timeout has passed,
 //! or when the caller withdraws the call by confirming its reply early. If the call is still in the mailbox, it is

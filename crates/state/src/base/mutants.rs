@@ -122,15 +122,15 @@ deliberate_bugs! {
     TicksTwice,
     /// Forgets the tick that is due when a schedule changes and keeps its dates (D11).
     ChangeLosesTicks,
-    /// Replaces a schedule that has changed since the caller has read it (D50).
+    /// Replaces a schedule that has changed since the caller has read it.
     ReplacesChangedSchedule,
-    /// Lets an interval wait for a date that is up to three hours ahead (D51).
+    /// Lets an interval wait for a date that is up to three hours ahead.
     IntervalStaysAhead,
     /// Lets a task of a schedule start beside an earlier one that is not the last (D11).
     ScheduleOverlaps,
-    /// Skips a hook as soon as the quota is full (N2).
+    /// Skips a hook as soon as the quota is full.
     HookNeedsRoom,
-    /// Takes the failure of a hook for the failure of a run (N3).
+    /// Takes the failure of a hook for the failure of a run.
     HookStartsHook,
     /// Releases a task that needs the result of another one when that one has failed (D10).
     FailureReleases,
@@ -138,7 +138,7 @@ deliberate_bugs! {
     PinsNothing,
     /// Takes no permit back when an attempt or a task ends (D13).
     KeepsPermits,
-    /// Grants a task that has left its permits to other tasks, although these permits are in use (M15).
+    /// Grants a task that has left its permits to other tasks, although these permits are in use.
     StandbyNeedsNoPermit,
     /// Counts for a limit only the tasks that run, and not those that have a permit and wait for a worker (D13).
     CountsRunningOnly,
@@ -158,11 +158,11 @@ deliberate_bugs! {
     UndoesResults,
     /// Undoes the oldest side effect of an attempt first (D12).
     UndoesForwards,
-    /// Numbers a new child by the children that exist, and not by all that were ever created (K1).
+    /// Numbers a new child by the children that exist, and not by all that were ever created.
     ReusesNumbers,
     /// Keeps the first steps of a transaction of the tree when a later one is refused (K2).
     KeepsHalfATransaction,
-    /// Leaves the expiry of a container or an idle key as it is when its children change (K3).
+    /// Leaves the expiry of a container or an idle key as it is when its children change.
     ExpiresWithChildren,
     /// Accepts changes from a connection after its session was resumed elsewhere (K4).
     ObeysOldConnections,
@@ -172,17 +172,17 @@ deliberate_bugs! {
     FreesBeforeTheStop,
     /// Frees the permits of an attempt on evidence that its worker is dead (D14).
     EvidenceFreesPermits,
-    /// Counts even the first lost attempt of a task as a failure (D47).
+    /// Counts even the first lost attempt of a task as a failure.
     CountsEveryLoss,
-    /// Counts no lost attempt as a failure, so that a task can end programs forever (D47).
+    /// Counts no lost attempt as a failure, so that a task can end programs forever.
     ForgivesEveryLoss,
-    /// Lets an at-most-once attempt wait at the node for a slot (D44).
+    /// Lets an at-most-once attempt wait at the node for a slot.
     PrefetchesAtMostOnce,
     /// Grants the resources of an attempt again while it stops (M1).
     GrantsWhileStopping,
     /// Records a grant without a look at the offer (M1).
     GrantsBeyondOffer,
-    /// Lets a task keep its permits while it needs the resources of waiting parents (M5).
+    /// Lets a task keep its permits while it needs the resources of waiting parents.
     KeepsPermitsBehindParents,
     /// Stores the checkpoint of an attempt that was replaced (D15).
     ReportsWithoutFence,
@@ -196,11 +196,11 @@ deliberate_bugs! {
     SkipsMissedDates,
     /// Grants a revoked shard to the next member before its holder has released it (H1).
     GrantsRevokedShards,
-    /// Gives the larger shares to the members that have the fewest shards (H2).
+    /// Gives the larger shares to the members that have the fewest shards.
     MovesShardsInVain,
-    /// Gives a cordoned member its full share of the shards (H2).
+    /// Gives a cordoned member its full share of the shards.
     IgnoresCordons,
-    /// Leaves the call of a singleton in the mailbox when its caller has stopped waiting (H21).
+    /// Leaves the call of a singleton in the mailbox when its caller has stopped waiting.
     KeepsAbandonedCalls,
     /// Accepts the report of a former host (H3).
     CommitsWithoutFence,
@@ -208,59 +208,59 @@ deliberate_bugs! {
     IgnoresStamps,
     /// Stores the state of a turn whose effects were refused (H6).
     KeepsHalfATurn,
-    /// Drops a message that always fails, instead of setting it aside (H7).
+    /// Drops a message that always fails, instead of setting it aside.
     DropsDeadLetters,
-    /// Delivers the message of a timer that was cancelled after it had fired (H8).
+    /// Delivers the message of a timer that was cancelled after it had fired.
     DeliversCancelledTimers,
-    /// Stores no reply with a turn (H9).
+    /// Stores no reply with a turn.
     ForgetsActorReplies,
-    /// Appends a message although an earlier one has its idempotency key (H9).
+    /// Appends a message although an earlier one has its idempotency key.
     IgnoresOnceOfCalls,
-    /// Counts a host that has released its shard gracefully as if the message that it ran had crashed it (H7).
+    /// Counts a host that has released its shard gracefully as if the message that it ran had crashed it.
     BlamesOrderlyHosts,
     /// Gives the next holder of a shard the batch of an actor whose turn still runs at the former one (H11).
     IgnoresHoldovers,
-    /// Replays a dead letter with a new id, and without its idempotency key (H12).
+    /// Replays a dead letter with a new id, and without its idempotency key.
     ReplaysAsNew,
-    /// Tells a waiting actor of no failure (H13).
+    /// Tells a waiting actor of no failure.
     AnswersOnlySuccess,
     /// Grants members of a job beyond its limit, and after its stop (J4, J5).
     IgnoresJobRoom,
-    /// Counts a member as ended while its attempt is stopping (J3).
+    /// Counts a member as ended while its attempt is stopping.
     JobOverlooksStops,
-    /// Submits the hook of a job that a client has cancelled (J9).
+    /// Submits the hook of a job that a client has cancelled.
     CancelFiresJobHook,
-    /// Lets a job reserve space for all the members that it announces (J10).
+    /// Lets a job reserve space for all the members that it announces.
     ReservesAllRoom,
-    /// Accepts requests beyond the quota of their prefix (D52).
+    /// Accepts requests beyond the quota of their prefix.
     IgnoresPrefixQuota,
-    /// Lets accepted work exceed the quota of its prefix without a bound (D55).
+    /// Lets accepted work exceed the quota of its prefix without a bound.
     IgnoresPrefixExcess,
-    /// Grants members of a paused job (J15).
+    /// Grants members of a paused job.
     GrantsPausedJob,
-    /// Gives the new priority of a job only to later members (J16).
+    /// Gives the new priority of a job only to later members.
     KeepsOldPriority,
     /// Stores a finished step again, with its effects (W1).
     StoresStepsTwice,
     /// Stores the step of an attempt that was replaced (W1).
     StepsWithoutFence,
-    /// Replaces the stored error of a step by a later outcome (W2).
+    /// Replaces the stored error of a step by a later outcome.
     ForgetsStepErrors,
-    /// Counts the failures before a stored step against the retries after it (W2).
+    /// Counts the failures before a stored step against the retries after it.
     StepsKeepFailures,
-    /// Lets a repeated request move the end of a wait (W3).
+    /// Lets a repeated request move the end of a wait.
     WaitsMoveTheirTime,
-    /// Counts a suspension as a failure (W4).
+    /// Counts a suspension as a failure.
     SuspensionsUseRetries,
-    /// Lets a task sleep although its wait has ended before the report (W4).
+    /// Lets a task sleep although its wait has ended before the report.
     SleepsPastTheEnd,
-    /// Lets a sleeping task keep its permits (W4).
+    /// Lets a sleeping task keep its permits.
     SleepsWithPermits,
-    /// Drops a signal that came before its wait (W5).
+    /// Drops a signal that came before its wait.
     MissesEarlySignals,
-    /// Accepts a second value for a signal, or one after its timeout (W5).
+    /// Accepts a second value for a signal, or one after its timeout.
     OverwritesSignals,
-    /// Ends the step of children before they have ended (W6).
+    /// Ends the step of children before they have ended.
     JoinsAtOnce,
     /// Undoes the first step first (W7).
     UndoesStepsForwards,
@@ -268,32 +268,32 @@ deliberate_bugs! {
     SparesChildren,
     /// Undoes the steps of a parent while its children may run (W8).
     UndoesBesideChildren,
-    /// Gives the key of a closing task to the next task (W11).
+    /// Gives the key of a closing task to the next task.
     ClosesWithoutKey,
-    /// Lets a replay take over steps that were undone (W9).
+    /// Lets a replay take over steps that were undone.
     ReplaysUndoneSteps,
     /// Gives a child of a replay the idempotency key of one whose steps were undone (W12).
     ReusesUndoneKeys,
     /// Gives all children of a replay new idempotency keys (W12).
     RenewsChildKeys,
-    /// Lets the next run of a schedule begin while one sleeps (W13).
+    /// Lets the next run of a schedule begin while one sleeps.
     RunsBesideSleepingRun,
-    /// Lets a replay forget an error or a timeout on which later steps were built (W9).
+    /// Lets a replay forget an error or a timeout on which later steps were built.
     ReplaysDecisions,
     /// Gives a new task the step keys of an undone one with the same idempotency key (W14).
     ForgetsUndoneKeys,
-    /// Treats a replayed task as dead again when the record of its replay is removed (D45).
+    /// Treats a replayed task as dead again when the record of its replay is removed.
     ForgetsSuccessors,
-    /// Wakes a task only for the first step that its suspension names (W16).
+    /// Wakes a task only for the first step that its suspension names.
     WakesOnlyForFirst,
-    /// Lets a wait for one of several signals also use up the signals that did not end it (W17).
+    /// Lets a wait for one of several signals also use up the signals that did not end it.
     LoserTakesSignal,
-    /// Leaves a signal that a wait has taken to the next wait (W17).
+    /// Leaves a signal that a wait has taken to the next wait.
     TakesSignalTwice,
-    /// Drops the untaken signals of a task that restarts (W19).
+    /// Drops the untaken signals of a task that restarts.
     RestartDropsSignals,
-    /// Starts no further task for the queued signals of one that has returned its result (W24).
+    /// Starts no further task for the queued signals of one that has returned its result.
     EndDropsSignals,
-    /// Gives a child the idempotency key of one from before a restart (W19).
+    /// Gives a child the idempotency key of one from before a restart.
     RestartKeepsKeys,
 }

@@ -30,8 +30,7 @@ impl Quota {
 
     /// Returns the size that tasks count for when other data is checked against the quota, in bytes. `tasks` and
     /// `others` are the real sizes. The result is at most seven eighths of what the other data leaves free. So tasks
-    /// never take the last free space, although the size of a result is unknown when its task is accepted (D22 in
-    /// `docs/internals/rules.md`).
+    /// never take the last free space, although the size of a result is unknown when its task is accepted.
     ///
     /// For example, with a quota of 100 MiB and 20 MiB of keys, tasks count for at most 70 MiB, even if their results
     /// have grown to 150 MiB. So 10 MiB remain for new keys.

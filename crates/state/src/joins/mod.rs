@@ -33,8 +33,8 @@
 //!   evicted worker is not in the list, so it needs a new token, as a removed one does.
 //! * Short-lived workers are evicted before those that have served for hours. The way in which a session ended does not
 //!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
-//! * A transient worker is forgotten an hour after the end of its session (F40 in `docs/internals/rules.md`). Its
-//!   operator has declared with `--never-vote` that the machine may disappear.
+//! * A transient worker is forgotten an hour after the end of its session. Its operator has declared with
+//!   `--never-vote` that the machine may disappear.
 
 use std::sync::Arc;
 use std::time::Duration;

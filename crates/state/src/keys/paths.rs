@@ -16,9 +16,9 @@
 //!
 //! * A key that was written after the root was created has attributes.
 //! * [`Attributes::children`] is the number of names that [`Keys::children`] returns. The state counts them with each
-//!   write, so the clients that create children of one parent do not conflict (K1 in `docs/internals/rules.md`).
+//!   write, so the clients that create children of one parent do not conflict.
 //! * A container, which is removed after its last child, and an idle key, which is removed if it is not written for
-//!   some time, have an expiry only while they have no children (K3).
+//!   some time, have an expiry only while they have no children.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! The default retry settings and time limits that workers declare for their kinds of task (D34 in
-//! `docs/internals/rules.md`).
+//! The default retry settings and time limits that workers declare for their kinds of task.
 //!
 //! They do not fit into the encoding of an offer. So a worker opens its session without slots, declares its defaults,
 //! and then offers its slots.

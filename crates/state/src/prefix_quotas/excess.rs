@@ -1,5 +1,4 @@
-//! The space that is left for a prefix, and the limits on its *excess*: the bytes that it takes beyond its quota (D55
-//! in `docs/internals/rules.md`).
+//! The space that is left for a prefix, and the limits on its *excess*: the bytes that it takes beyond its quota.
 //!
 //! A new request must fit into the quota. Work that was already accepted may exceed it, because the sizes of results
 //! and steps are unknown in advance. An excess uses the *spare room*: the free space of the cluster, minus the unused

@@ -1,5 +1,4 @@
-//! Quotas of prefixes: limits on the size of all data whose names begin with a given prefix (D52 in
-//! `docs/internals/rules.md`).
+//! Quotas of prefixes: limits on the size of all data whose names begin with a given prefix.
 //!
 //! For example, a quota of 100 MiB for `photos/` covers the keys and the tasks of the team with that prefix, so that
 //! this team cannot fill the cluster.

@@ -47,8 +47,7 @@ impl State {
         &self.former_voters.promoted
     }
 
-    /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote (F35 in
-    /// `docs/internals/rules.md`).
+    /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote.
     pub(crate) fn change_seats(&mut self, change: RosterChange) -> Result<(), Refused> {
         if !self.rules().records_former_voters() {
             return self.roster.change(change);

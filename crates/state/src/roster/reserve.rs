@@ -2,7 +2,7 @@
 //!
 //! Suppose that a cluster has its maximum number of nodes, and a voter dies. Its replacement needs a session to get a
 //! vote, but workers take every session that becomes free. So voters and their replacements may exceed the limits on
-//! the number of nodes and on the size of their offers (F39 in `docs/internals/rules.md`).
+//! the number of nodes and on the size of their offers.
 //!
 //! # Invariants
 //!

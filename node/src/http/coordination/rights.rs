@@ -20,6 +20,9 @@
 //!   page. `changed_page` waits for a change, and then reads the first page.
 //! * `ClaimHandle::enter` sends a claim, and `ClaimHandle::take` also waits for its grant.
 //!
+//! A node never releases a claim that has an idempotency key on its own, because another node may have reported the
+//! grant. At the request's time limit, it withdraws such a claim only if the claim is still waiting.
+//!
 //! # Invariants
 //!
 //! * One response or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a primitive has

@@ -1,4 +1,4 @@
-"""Makes each race in an ``async`` workflow keep its winner in later attempts (W28 in ``docs/internals/rules.md``).
+"""Makes each race in an ``async`` workflow keep its winner in later attempts.
 
 Suppose that a function awaits the step ``quote`` and the sleep ``limit`` with ``asyncio.wait``. The step ends first, so
 the function cancels the sleep. That is a *race*, with the *winner* ``quote`` and the *loser* ``limit``. The sleep

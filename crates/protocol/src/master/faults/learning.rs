@@ -102,8 +102,7 @@ impl Master {
     }
 
     /// Ends each earmark (reservation) whose resources are all free, but whose task has come to avoid that worker
-    /// because of faults. The task will not start there, so the earmark would only block other works (M10 in
-    /// `docs/internals/rules.md`).
+    /// because of faults. The task will not start there, so the earmark would only block other works.
     pub(in crate::master) fn end_blamed_earmarks(&mut self, now: ClusterTime) {
         if self.faults.is_empty() {
             return;

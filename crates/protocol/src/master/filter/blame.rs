@@ -19,7 +19,10 @@
 //!    If A were the only worker, it would be the best place itself, and would get the retry.
 //! 4. `check` is the entry point. It asks `bar` about each free place of a worker, and picks the best allowed ones.
 //!
-//! `end` and `barred_gpus` explain a rejection to the user. Rule numbers refer to `docs/internals/rules.md`.
+//! `end` and `barred_gpus` explain a rejection to the user.
+//!
+//! A retry waits for the best place only for a limited time, and not at all if the task has failed twice at one place.
+//! A last try is never used as a probe.
 
 use std::collections::BTreeSet;
 
@@ -71,12 +74,12 @@ enum Bar<'a> {
     /// The task has failed at this worker only recently. For a limited time (`class.must_avoid`), it waits for the best
     /// place that exists, even if that place is busy.
     RecentFailure,
-    /// The place is failing, and another one is not. So it gets only probes (M11).
+    /// The place is failing, and another one is not. So it gets only probes.
     Failing(&'a FaultRecord),
-    /// The task has failed at this worker, and its work is running at a better place. It returns only as a probe (M12).
+    /// The task has failed at this worker, and its work is running at a better place. It returns only as a probe.
     RunsElsewhere(&'a FaultRecord),
     /// The task has failed at this worker, several tasks have failed at this place, and a better place exists. For a
-    /// limited time, the task returns only as a probe, even if its work is running nowhere else (M12).
+    /// limited time, the task returns only as a probe, even if its work is running nowhere else.
     Shared(&'a FaultRecord),
 }
 

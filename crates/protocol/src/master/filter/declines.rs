@@ -1,7 +1,6 @@
 //! The filter rule for declines: a task does not return to a worker that cannot run it, while another worker exists.
 //!
-//! If the other workers leave, the task returns. Its worker declines it again, and the state then fails it (D54 in
-//! `docs/internals/rules.md`).
+//! If the other workers leave, the task returns. Its worker declines it again, and the state then fails it.
 
 use crate::master::candidates::ClusterView;
 use crate::master::offer_index::OfferGroup;

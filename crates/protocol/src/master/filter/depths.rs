@@ -1,5 +1,4 @@
-//! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth (D40
-//! in `docs/internals/rules.md`).
+//! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth.
 //!
 //! Suppose that a worker has four slots, and that four attempts there wait for their child tasks. These *waiting
 //! parents* lend their slots, so that the children can run. If further parents took the lent slots and waited, too, the

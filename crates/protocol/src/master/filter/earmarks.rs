@@ -74,8 +74,8 @@ impl<'a> Spare<'a> {
     /// the worker's `free` amount is not enough for both. The master asks this before it lets that other task pass the
     /// waiting one, to decide whether the waiting task needs an earmark.
     ///
-    /// A resource that an older task has earmarked does not count, because the waiting task could not earmark it anyway
-    /// (M9 in `docs/internals/rules.md`).
+    /// A resource that an older task has earmarked does not count, because the waiting task could not earmark it
+    /// anyway.
     pub(in crate::master) fn is_contested(
         &self,
         free: &Resources,

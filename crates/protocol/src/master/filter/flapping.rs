@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! * A pause delays no task that only paused workers can run (M16 in `docs/internals/rules.md`).
+//! * A pause delays no task that only paused workers can run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

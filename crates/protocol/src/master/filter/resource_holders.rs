@@ -1,5 +1,4 @@
-//! Keeps waiting parents from taking all the memory or devices of a worker, which their children need to start (M14 in
-//! `docs/internals/rules.md`).
+//! Keeps waiting parents from taking all the memory or devices of a worker, which their children need to start.
 //!
 //! Suppose that a worker has 4 CPUs and 8 GiB. Tasks A and B each ask for 4 CPUs and 4 GiB, and each will wait for a
 //! child of the same size. While A waits, it lends out its slot and its CPUs, but keeps its memory. If B started on the

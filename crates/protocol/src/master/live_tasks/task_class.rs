@@ -153,9 +153,8 @@ impl Avoidance {
 /// Returns the sorted sites that a task avoids: the workers that have paused it, or have declined it although they
 /// could run it, the sites at which it has failed, and the workers that were lost while it ran there.
 ///
-/// Directly after a pause, it avoids only the first group (W10 in `docs/internals/rules.md`). The only worker with
-/// matching code may be one at which the task has failed, and that worker must rank above the workers that pause the
-/// task.
+/// Directly after a pause, it avoids only the first group. The only worker with matching code may be one at which the
+/// task has failed, and that worker must rank above the workers that pause the task.
 fn avoided_sites(failure_history: &FailureHistory) -> Vec<Site> {
     // A pause is recorded as a decline with `could_run`, so this finds the whole first group. `was_suspended` is true
     // if the task's last attempt was suspended, as by a pause.

@@ -1,5 +1,4 @@
-//! The shares of submitters and of their tenants: the fraction of the cluster that their attempts hold (M7 in
-//! `docs/internals/rules.md`).
+//! The shares of submitters and of their tenants: the fraction of the cluster that their attempts hold.
 //!
 //! The master uses the shares to divide the cluster fairly: at equal priority, the submitter and the tenant with the
 //! smallest share go first. The share of a submitter includes all its tenants, so a submitter gets no more slots by

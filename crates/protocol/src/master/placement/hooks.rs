@@ -1,5 +1,4 @@
-//! The placement of failure hooks, which must not wait behind the work that they report on (M13 in
-//! `docs/internals/rules.md`).
+//! The placement of failure hooks, which must not wait behind the work that they report on.
 //!
 //! A hook is a task that the cluster submits after a failure, for example to send an alert. A worker that is not
 //! running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a flood of failures takes

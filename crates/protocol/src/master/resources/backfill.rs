@@ -1,5 +1,4 @@
-//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved (M8 in
-//! `docs/internals/rules.md`).
+//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved.
 //!
 //! Suppose that a task needs 8 CPUs, and no worker has that many free. The master gives it an *earmark*, a reservation
 //! at one worker, which *collects* the resources there as they become free. They would be idle until all 8 are free.
@@ -30,7 +29,7 @@
 //!   GPU and some CPUs, and a short task borrows the GPU. If the earmark were computed from scratch, it would wait for
 //!   a GPU again and give up its CPUs, because it collects devices first (`collected_from`).
 //! * The reserved amounts shrink only when the task asks for less. That can happen because the master may add a margin
-//!   of memory and devices to a request, for the children of waiting parents, and this margin changes (M14).
+//!   of memory and devices to a request, for the children of waiting parents, and this margin changes.
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
@@ -178,7 +177,7 @@ impl<'a> ResourceForecast<'a> {
 }
 
 /// Returns the amounts that an earmark collects for now. It collects devices first, then memory, then CPUs, and begins
-/// a resource only when the earlier ones are free (M4). So a task that still waits for a GPU keeps no CPUs idle.
+/// a resource only when the earlier ones are free. So a task that still waits for a GPU keeps no CPUs idle.
 pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> Resources {
     let mut kept = asked.clone();
     if !free.covers_devices(asked) && !is_on(Bug::EarmarksEverything) {

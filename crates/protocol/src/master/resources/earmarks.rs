@@ -6,7 +6,7 @@
 //!
 //! A task collects its resources in a fixed order: devices, then memory, then CPUs. It keeps the resources that it has
 //! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
-//! idle (M4 in `docs/internals/rules.md`).
+//! idle.
 //!
 //! The attempts on the chosen worker may never end. So a task may earmark one more worker in each *period* of its wait.
 //! Period 0 is the first 10 minutes after its first earmark, period 1 lasts until minute 20, period 2 until minute 40,
@@ -22,7 +22,7 @@
 //! Now suppose that 2 of the 8 CPUs belong to a *waiting parent*, an attempt that keeps its resources while it waits
 //! for its children. The large task is then *behind parents*. If it kept the other 6 CPUs, the children could not run,
 //! and the parent would never end. So its earmark is *weak*: it blocks only tasks that have no parent, such as further
-//! parents (M5).
+//! parents.
 //!
 //! # Tasks under limits
 //!

@@ -3,8 +3,8 @@
 //! Suppose that an older task needs 8 CPUs and finds no worker, and the next task needs only 1 CPU, which is free. If
 //! small tasks always took the CPUs that become free, the large task would never start. So if the smaller task would
 //! take resources that the larger task lacks, the larger task *earmarks* the worker instead: it reserves resources
-//! there as they become free, until it has *collected* enough (M3 in `docs/internals/rules.md`). No resource is kept
-//! idle unless a task is about to be overtaken.
+//! there as they become free, until it has *collected* enough. No resource is kept idle unless a task is about to be
+//! overtaken.
 //!
 //! A job with a concurrency limit has the same problem: its small members could keep it at its limit whenever a worker
 //! has enough free resources for a large one. So each large member reserves a *place* in the job, which is one of the

@@ -1,4 +1,4 @@
-//! Keeps a task that finds no worker from blocking the permits of a limit (M15 in `docs/internals/rules.md`).
+//! Keeps a task that finds no worker from blocking the permits of a limit.
 //!
 //! A task under a limit gets its permits before it gets a worker. Suppose that a task has the only permit of
 //! `database`, but needs a GPU, and no GPU is free. Other tasks that need only `database` would wait for nothing. So

@@ -1,4 +1,4 @@
-//! Heavy entries: another thread applies them, so that consensus continues (R9b in `docs/internals/rules.md`).
+//! Heavy entries: another thread applies them, so that consensus continues.
 //!
 //! An entry is *heavy* if it changes so many records that applying it would delay heartbeats. An example is the end of
 //! a session that owns very many keys.
@@ -9,6 +9,8 @@
 //! 3. An [`Errand`], a computation on another thread, applies the entry to a copy of the state. Meanwhile the leader
 //!    proposes only urgent commands, such as renewals and decisions of the master.
 //! 4. The replica adopts the copy in one step, and continues with the next entry. Another errand frees the old state.
+//!
+//! Linearizable reads wait for a heavy entry, but sessions are still renewed.
 //!
 //! # Invariants
 //!

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! * The items account for every serial number, in order: as an end, or as skipped (D28 in `docs/internals/rules.md`).
+//! * The items account for every serial number, in order: as an end, or as skipped.
 //! * A search comes after all ends that the replica had applied when it allowed the read.
 //! * Its response has no task that was erased by then, even if the files still have it (D48).
 

@@ -43,7 +43,7 @@ pub(in crate::replica) struct PendingTreeChanges {
 
 impl Replica {
     /// Begins to collect the changes of the tree. The caller must take them after every step. With `is_eager`, the
-    /// leader is asked to report each commit immediately (R9).
+    /// leader is asked to report each commit immediately.
     pub fn follow_tree(&mut self, is_eager: bool) {
         self.tree_changes.get_or_insert_default().is_eager = is_eager;
     }

@@ -1,5 +1,4 @@
-//! The truncation of the log after an erasure, which removes the erased data from this node's disk (D49 in
-//! `docs/internals/rules.md`).
+//! The truncation of the log after an erasure, which removes the erased data from this node's disk.
 //!
 //! Suppose that an operator erases a task. The log and the last snapshot still contain its input and result, and a
 //! quiet cluster would keep both for hours. So an erasure makes a snapshot due, and does so again until the log begins

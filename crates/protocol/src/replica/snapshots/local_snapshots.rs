@@ -17,8 +17,7 @@
 //!
 //! # Invariants
 //!
-//! * One image is received at a time, from one source. Chunks of two images are never mixed (F23 in
-//!   `docs/internals/rules.md`).
+//! * One image is received at a time, from one source. Chunks of two images are never mixed.
 //! * At most [`WANTED_MAX`] chunks are requested and not staged.
 //! * This node begins no snapshot of its own while it receives an image, and installs no image while it writes a
 //!   snapshot.

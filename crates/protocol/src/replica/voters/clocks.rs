@@ -1,4 +1,4 @@
-//! The date of the majority: the median of the voters' wall clocks (D57 in `docs/internals/rules.md`).
+//! The date of the majority: the median of the voters' wall clocks.
 //!
 //! Each node with the log asks the voters for their dates once per second, so a new leader knows them before it writes
 //! its first entry. It asks its other peers less often, only to report their clocks. A date is kept as an *offset*: its

@@ -2,7 +2,7 @@
 //!
 //! In a large cluster, these nodes all lose the master at the same time. If each retried its requests as in a small
 //! cluster, the voters would be too busy to elect another one. So their clients multiply their retry delays by a factor
-//! that grows with the cluster, and are woken when a master announces itself (F38 in `docs/internals/rules.md`).
+//! that grows with the cluster, and are woken when a master announces itself.
 
 use crate::client;
 use crate::effects::{Effects, LocalInput};

@@ -1,5 +1,4 @@
-//! Departures: a voter that shuts down keeps the quorum alive for the other nodes that shut down (F47 in
-//! `docs/internals/rules.md`).
+//! Departures: a voter that shuts down keeps the quorum alive for the other nodes that shut down.
 //!
 //! Suppose that all three voters are told to stop, and one of them still runs a task. The other two have nothing left
 //! to do. If they exited, the third could neither record its result nor save the state of its actors.
@@ -13,10 +12,10 @@
 //! Only responses count, and not the absence of an announcement. Otherwise two voters that begin to shut down at the
 //! same moment could each rely on the other.
 //!
-//! The last hosts of a kind of actor are needed in a similar way, because the other nodes may still send to that kind
-//! (F48). They keep their actors in *rounds*. Such a host announces `Serving(1)` when its tasks have ended, and waits
-//! until the slowest of the other leaving nodes has come as far. It then delivers the messages that its own actors have
-//! sent meanwhile, and announces the next round. So each round lets a chain of messages cross to one more node. A node
+//! The last hosts of a kind of actor are needed in a similar way, because the other nodes may still send to that kind.
+//! They keep their actors in *rounds*. Such a host announces `Serving(1)` when its tasks have ended, and waits until
+//! the slowest of the other leaving nodes has come as far. It then delivers the messages that its own actors have sent
+//! meanwhile, and announces the next round. So each round lets a chain of messages cross to one more node. A node
 //! without the log hears no announcements, so the nodes with the log tell it the slowest progress.
 //!
 //! # Invariants

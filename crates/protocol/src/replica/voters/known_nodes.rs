@@ -28,7 +28,7 @@
 //! * Gossip and links only find candidates and their addresses. Acknowledgements decide whether a voter is alive. Only
 //!   acknowledgements of entries show that its disk works, because heartbeats are answered without the disk.
 //! * A node gets a vote only if the process at its link has a session. The session says whether the node may vote, and
-//!   names its zone, so late gossip changes neither (F35 in `docs/internals/rules.md`).
+//!   names its zone, so late gossip changes neither.
 //! * No check and no input walks over all members.
 //! * Nothing here is replicated or durable. Losing it costs only time.
 
@@ -463,7 +463,7 @@ impl KnownNodes {
     }
 
     /// Returns the voters and learners that count as lost. They did not answer or keep up for too long, or another node
-    /// has taken their place (F27).
+    /// has taken their place.
     fn lost(&mut self, now: Nanos, facts: &CheckedNodes<'_>, roster: &Roster) -> BTreeSet<NodeId> {
         let log_holders: BTreeSet<NodeId> = facts.voters.union(&facts.learners).copied().collect();
         self.silent.retain(|node, _| log_holders.contains(node) && !facts.keeping_up.contains(node));

@@ -18,15 +18,14 @@
 //!
 //! # Invariants
 //!
-//! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27 in
-//!   `docs/internals/rules.md`).
+//! * The voters change only if a majority of the old ones **and** of the new ones was heard.
 //! * A new voter was a learner that has caught up. A lost or excluded voter keeps its vote, if that vote is still
 //!   wanted, until a learner is ready to take it. If no other node can come, an excluded voter leaves immediately.
 //! * If a cluster wants three voters or more, the second voter is not added alone, unless an operator named it (D4).
 //! * A voter that was silent for a while, or is only suspected, keeps its vote. The caller decides which nodes are
 //!   `lost`.
 //! * A barred node, such as one that runs with `--never-vote`, gets no vote, even if an operator names it. A barred
-//!   voter leaves when a learner is ready (F35).
+//!   voter leaves when a learner is ready.
 //! * If no vote is to be filled or moved, the only learners are observers. Other members hold no log.
 
 mod choice;

@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! * Every event that an instance publishes raises the offset of each of its feeds (H23 in `docs/internals/rules.md`).
+//! * Every event that an instance publishes raises the offset of each of its feeds.
 //! * The events in flight to one process take at most twice [`WINDOW_BYTES`] and one event.
 
 use std::collections::BTreeMap;

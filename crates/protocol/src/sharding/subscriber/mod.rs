@@ -19,7 +19,7 @@
 //! # Invariants
 //!
 //! * After [`SubscriberOrder::Subscribed`], a subscriber reads each event once and in order, or a gap that follows the
-//!   event (H23 in `docs/internals/rules.md`).
+//!   event.
 //! * A key with subscribers has an open feed, or one is requested within [`RETRY`].
 
 mod backlog;

@@ -94,7 +94,7 @@ impl Worker {
         }
     }
 
-    /// Offers one more slot for each handler that waits for another task (D17 in `docs/internals/rules.md`).
+    /// Offers one more slot for each handler that waits for another task.
     pub(super) fn lend(&mut self, now: Nanos) {
         let lent = self.attempts.loans.lent();
         if lent > 0 {
@@ -161,7 +161,7 @@ impl Worker {
 
     /// Recomputes `keeper_room`, the worker's capacity for resource holders, and announces a change. The offer has this
     /// field only while a resource holder waits for a task. The master then admits another holder only if resources
-    /// remain for their children (M14).
+    /// remain for their children.
     pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
@@ -209,7 +209,7 @@ impl Worker {
 
     /// Returns true if the worker can hold one more attempt. The bound is generous, because the master may have granted
     /// the attempt as a prefetched one, for a slot that was lent until a moment ago, or for the extra slot that failure
-    /// hooks have (M13).
+    /// hooks have.
     pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
         let may_be_prefetched = delivery == Delivery::AtLeastOnce
             || tenure_state::mutants::is_on(tenure_state::mutants::Bug::PrefetchesAtMostOnce);
@@ -226,7 +226,7 @@ impl Worker {
     }
 
     /// Returns the least depth of the tasks that this worker takes, if it takes any. A worker that is shutting down
-    /// takes only tasks that are deeper than its waiting parents, because these could not end otherwise (D42).
+    /// takes only tasks that are deeper than its waiting parents, because these could not end otherwise.
     pub(super) fn min_depth(&self) -> Option<Depth> {
         if self.is_open() {
             return Some(Depth::TOP);

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! At each stage, the attempt may be told to stop, or be lost. If no report will come, the attempt either goes back to
-//! the master without using a retry, as `lose` decides, or it fails (D47 in `docs/internals/rules.md`).
+//! the master without using a retry, as `lose` decides, or it fails.
 //!
 //! # Invariants
 //!

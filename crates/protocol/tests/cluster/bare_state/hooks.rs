@@ -21,7 +21,7 @@ impl BareState {
             "submit" => {
                 let submission = Operation::submit(vec![definition(words)]);
                 match judge(&access, AccessRequest::Write(&submission)) {
-                    // The checks of N6 would take this claim for a hook without a death.
+                    // The checks of hooks would take this claim for a hook without a death.
                     Ok(_) if words.plain.contains(&"unchecked") => self.request(submission),
                     Ok(_) => self.ask_aloud(submission),
                     Err(why) => self.lines.push(why.to_string()),

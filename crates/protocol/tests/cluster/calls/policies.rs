@@ -1,7 +1,6 @@
-//! Tasks with choices about their retries, workers with defaults, and attempts that compute their pause (D32 to D34).
+//! Tasks with choices about their retries, workers with defaults, and attempts that compute their pause.
 //!
-//! These tasks also have headers (D31), and some have a hook (N6), or follow a task whose record expires meanwhile
-//! (D30).
+//! These tasks also have headers, and some have a hook, or follow a task whose record expires meanwhile (D30).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

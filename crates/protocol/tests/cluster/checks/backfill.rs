@@ -1,4 +1,4 @@
-//! The law of backfilling: the known latest start of a worker's first earmark never moves later (M8).
+//! The law of backfilling: the known latest start of a worker's first earmark never moves later.
 //!
 //! It needs a cluster without faults, and tasks without devices. The master only says who has an earmark. The time
 //! comes from the grants in the log.
@@ -23,7 +23,7 @@ impl LatestStarts {
             return Ok(());
         }
         let earmarks = || waits.iter().flat_map(|wait| wait.earmarked.iter().map(move |&node| (wait.task, node)));
-        // An earmark may collect a margin where a resource holder waits (M14).
+        // An earmark may collect a margin where a resource holder waits.
         self.0.retain(|&(_, node), _| view.nodes.iter().all(|it| it.node != node || it.offer.keeper_room.is_none()));
         for (task, node) in earmarks() {
             let start = latest_start(&asked[&task], node, view);

@@ -1,4 +1,4 @@
-//! The laws of blame (M10 to M12), from the grants and the outcomes in the log.
+//! The laws of blame, from the grants and the outcomes in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -65,7 +65,7 @@ impl BlameLaws {
         Ok(())
     }
 
-    /// Returns true if a task waits at a worker because of the failures of another work (M10).
+    /// Returns true if a task waits at a worker because of the failures of another work.
     pub fn is_barred_by_others(&self, wait: &TaskWait, need: &Requirements) -> bool {
         let failing = wait.workers.iter().filter(|group| group.unfit == Some(Unfit::FAILING));
         failing.flat_map(|group| &group.examples).any(|it| !self.proven.contains(&(it.worker, Work::of(need))))

@@ -186,7 +186,7 @@ impl Checker {
         Err(format!("I7 a leader in epoch {} has not heard from a quorum of {conf:?}", core.epoch()))
     }
 
-    /// Checks that no new epoch begins, because slow disks are the only fault (E8).
+    /// Checks that no new epoch begins, because slow disks are the only fault.
     pub fn slow_disks_lead_to_no_new_epoch(&mut self, node: NodeId, core: &Consensus) -> Verdict {
         let newest = self.leaders.last_key_value().map_or(Epoch(0), |(epoch, _)| *epoch);
         let steady = *self.steady.get_or_insert(newest);

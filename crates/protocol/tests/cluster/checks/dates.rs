@@ -1,4 +1,4 @@
-//! Checks of the date in the log (D16), and of the dates of schedules since version 4 (D11, D50, D51).
+//! Checks of the date in the log (D16), and of the dates of schedules since version 4 (D11).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl Oracle {
     }
 }
 
-/// Checks that a leader with this date lets no interval wait for much longer than itself (D51).
+/// Checks that a leader with this date lets no interval wait for much longer than itself.
 pub fn intervals_return(state: &State, now: UnixTime) -> Verdict {
     let returns = state.dates_ahead(None, now, |_, _, _| None).0;
     for (name, view) in schedules(state) {
@@ -130,7 +130,7 @@ pub fn raise_setting(state: &State, name: String, is_priority: bool, next: UnixT
     Some(ScheduleOperation::Replace { name: read.name, edition, schedule, next })
 }
 
-/// Checks that an accepted request of [`raise_setting`] has undone no other one (D50).
+/// Checks that an accepted request of [`raise_setting`] has undone no other one.
 pub fn no_change_is_lost(command: &Command, answer: &Answer, before: &Schedules, state: &State) -> Verdict {
     let (Command::Client { operation: Operation::Schedule(ScheduleOperation::Replace { name, .. }), .. }, Answer::Ok) =
         (command, answer)

@@ -1,4 +1,4 @@
-//! The bound on the attempts of one depth at a worker (D40).
+//! The bound on the attempts of one depth at a worker.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The law of the extra slot: the command of a hook does not wait beside a node that runs no hook (M13).
+//! The law of the extra slot: the command of a hook does not wait beside a node that runs no hook.
 
 use tenure_protocol::access::EXEC;
 use tenure_state::{Depth, MasterView, NodeSession, Requirements};

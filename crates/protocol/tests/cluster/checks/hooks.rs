@@ -1,4 +1,4 @@
-//! The check of the hooks of tasks and schedules (N1 to N8).
+//! The check of the hooks of tasks and schedules.
 
 use std::borrow::Cow;
 

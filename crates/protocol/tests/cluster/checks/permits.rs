@@ -1,4 +1,4 @@
-//! The law of permits: those in use equal the running and stopping attempts (M15).
+//! The law of permits: those in use equal the running and stopping attempts.
 //!
 //! The views must say so, and the other permits must really be free: a task that has a worker gets them. Each limit may
 //! keep one for a task that has missed a start.
@@ -37,7 +37,7 @@ impl Oracle {
         let free = limited.iter().filter(|(_, it)| it.one_per.is_none() && it.names.iter().all(is_idle));
         let held = |PendingTask { task, holds, .. }| {
             let need = Requirements::of(&task.spec).with_options(&task.options);
-            // A ready member may have the last place of the job (J13).
+            // A ready member may have the last place of the job.
             let has_place = need.job.is_none() || ready_tasks(view).all(|(_, other)| other.job != need.job);
             (has_place && holds.iter().map(|hold| hold.code).eq([HoldCode::PERMIT])).then_some((task.id, need))
         };

@@ -29,11 +29,11 @@ pub enum Stall {
     Offer { worker: NodeId, slots: usize, recorded: Option<usize> },
     /// A task is ready, and a worker that it may use has a free slot.
     Task(TaskId),
-    /// At most the margin of a resource holder holds up a task, and these attempts stay the same (M14).
+    /// At most the margin of a resource holder holds up a task, and these attempts stay the same.
     Margin(TaskId, Vec<Fence>),
-    /// A task is ready, and the master has no true reason why it waits (M6).
+    /// A task is ready, and the master has no true reason why it waits.
     Unexplained(TaskId),
-    /// A task could run, and waits for permits that no attempt uses (M15). A start under a limit is progress.
+    /// A task could run, and waits for permits that no attempt uses. A start under a limit is progress.
     IdlePermit { task: TaskId, starts: u64 },
     /// An attempt is granted to a live worker that does not run it.
     Attempt(TaskId, Fence),
@@ -66,7 +66,7 @@ pub struct LiveWorker {
     pub slots: usize,
     /// The number of attempts that lend their slots to children.
     pub parents: usize,
-    /// If it is ending, the attempts for whose children it still has to take tasks (D42).
+    /// If it is ending, the attempts for whose children it still has to take tasks.
     pub last_parents: Option<Vec<Fence>>,
     /// The attempts whose handlers have not returned.
     pub attempts: Vec<Fence>,
@@ -75,7 +75,7 @@ pub struct LiveWorker {
 }
 
 impl LiveWorker {
-    /// Returns true if it has a free slot that a task of this depth may use (D40).
+    /// Returns true if it has a free slot that a task of this depth may use.
     fn has_room(&self, depth: Depth, view: &MasterView) -> bool {
         let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| self.attempts.contains(&it.fence)));
         let above = own.clone().filter(|task| task.options.unpack().facts.depth < depth);
@@ -115,7 +115,7 @@ impl World {
         let oracle = &self.check.oracle;
         let mut workers = self.live_workers();
         if self.options.offers == 0 {
-            // Their waits last, so a few parents are soon overdue, and lend to any task (D41).
+            // Their waits last, so a few parents are soon overdue, and lend to any task.
             workers.iter_mut().filter(|it| it.parents <= SOON_OVERDUE).for_each(|it| it.parents = 0);
         }
         let view = oracle.state.master_view(Epoch(0));
@@ -133,7 +133,7 @@ impl World {
         stalls
     }
 
-    /// Returns true if a task waits although a worker has room, because that worker is paused (M16). The law of reasons
+    /// Returns true if a task waits although a worker has room, because that worker is paused. The law of reasons
     /// checks that the pause ends.
     fn avoids_flapping_worker(&self, stall: &Stall) -> bool {
         let (Stall::Task(task) | Stall::Margin(task, _) | Stall::IdlePermit { task, .. }) = *stall else {

@@ -1,5 +1,5 @@
-//! The laws by which teams share the quota: reserves leave room (J10), no request exceeds a ceiling (D52), and an
-//! excess leaves the room of other prefixes (D55).
+//! The laws by which teams share the quota: reserves leave room, no request exceeds a ceiling, and an excess leaves the
+//! room of other prefixes.
 
 use tenure_state::{Capacity, JobAction, Operation, PrefixQuota, Query, Resource, RightKind, RightOperation, State};
 
@@ -24,7 +24,7 @@ impl QuotaUse {
     pub fn follow(&self, operation: &Operation, state: &State) -> Verdict {
         match operation {
             Operation::Job(_, JobAction::Open(_)) => self.leaves_room(state).and(self.keeps_ceilings(state)),
-            // Taking an item of a queue is accepted work (D55).
+            // Taking an item of a queue is accepted work.
             Operation::Right(RightOperation::Claim(claim)) if claim.right.kind == RightKind::Queue => Ok(()),
             Operation::Job(_, JobAction::Add { .. })
             | Operation::Submit(_)

@@ -1,4 +1,4 @@
-//! The law of reasons: the master says why a ready task waits, and when that reason ends (M6).
+//! The law of reasons: the master says why a ready task waits, and when that reason ends.
 //!
 //! The check asks a copy of the master, and compares its response with the log and the simulated handlers. A response
 //! may lag for a moment, so a wrong one is a stall.

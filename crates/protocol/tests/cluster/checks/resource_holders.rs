@@ -1,5 +1,5 @@
 //! The law of resource holders: tasks of the top depth with memory borrow CPUs from each other only if these are
-//! overdue (M14).
+//! overdue.
 
 use std::collections::BTreeMap;
 

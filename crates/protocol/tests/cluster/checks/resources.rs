@@ -1,4 +1,4 @@
-//! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
+//! The laws of resources: for the grants in the log (M1), for the handlers that run, and for progress.
 
 use tenure_protocol::worker::{Allocation, RunOrder};
 use tenure_protocol::{Epoch, Fence, SessionId};
@@ -74,7 +74,7 @@ pub fn has_spare(need: &Requirements, worker: &LiveWorker, session: &NodeSession
         }
         free -= &held;
     }
-    // An attempt with a time limit may have borrowed devices that an earmark has collected (M8).
+    // An attempt with a time limit may have borrowed devices that an earmark has collected.
     let is_endless = |fence: &Fence| {
         view.tasks.iter().any(|task| task.spec.timeout.is_zero() && task.assigned.is_some_and(|it| it.fence == *fence))
     };

@@ -1,5 +1,5 @@
-//! The law of shares: no start passes a like task whose submitter holds less, or whose tenant holds less under the
-//! same submitter (M7).
+//! The law of shares: no start passes a like task whose submitter holds less, or whose tenant holds less under the same
+//! submitter.
 //!
 //! It needs a cluster without faults and tasks of one priority. Starts with resources may be earmarked, and hooks go
 //! out of turn, so both only count towards the shares.

@@ -1,4 +1,4 @@
-//! The law against starvation: the oldest waiting task starts soon, whatever arrives after it (M9).
+//! The law against starvation: the oldest waiting task starts soon, whatever arrives after it.
 //!
 //! It needs a cluster without faults, tasks that fit, and attempts that end within a few seconds.
 

@@ -1,4 +1,4 @@
-//! Nodes that never vote, and zones: the settings of the hosts, and the laws about them (F35 to F37).
+//! Nodes that never vote, and zones: the settings of the hosts, and the laws about them.
 
 use tenure_protocol::durable::ConfState;
 use tenure_protocol::founding::voters_wanted;
@@ -56,7 +56,7 @@ pub fn barred_nodes_have_no_vote(hosts: &[Host], conf: Option<&ConfState>) -> Ve
     }
 }
 
-/// Checks that the configuration comes to rest after the faults, and never returns to earlier voters (F36, F37).
+/// Checks that the configuration comes to rest after the faults, and never returns to earlier voters.
 pub fn seats_come_to_rest(world: &mut World) -> Verdict {
     let mut seen = Vec::new();
     for _ in 0..CHANGES_MAX {

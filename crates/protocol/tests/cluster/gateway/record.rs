@@ -1,4 +1,4 @@
-//! The history of the tree in the committed log, as its simple second implementation has it (K1 to K5).
+//! The history of the tree in the committed log, as its simple second implementation has it (K2, K4, K5).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -100,7 +100,7 @@ impl World {
     pub fn admit(&mut self, a: usize, b: usize) -> bool {
         let (foreign, real) = if self.hosts[a].is_foreign { (a, b) } else { (b, a) };
         let is_mixed = self.hosts[foreign].is_foreign != self.hosts[real].is_foreign;
-        // A client has no address of a clone, and stays with its first cluster (Q6).
+        // A client has no address of a clone, and stays with its first cluster.
         let is_avoided = |at: usize| self.hosts[at].is_foreign || self.hosts[at].has_no_list;
         if [(a, b), (b, a)].into_iter().any(|(at, peer)| !self.hosts[at].is_node && is_avoided(peer)) {
             return false;

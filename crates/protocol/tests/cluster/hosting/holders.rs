@@ -98,7 +98,7 @@ fn grants_end_with_a_reason(
 }
 
 /// Checks that only the eligible members hold shards that are not reserved, and that they hold all of these in even
-/// shares, unless some shards are moving (H2).
+/// shares, unless some shards are moving.
 fn shares_are_even(set: &ShardSet, cordons: &Cordons) -> Verdict {
     let (eligible, reserved) = (eligible(set, cordons), reserved(set, cordons));
     let is_shared = |grant: &ShardGrant| !grant.is_revoked && !reserved.contains(&grant.fence);
@@ -114,7 +114,7 @@ fn shares_are_even(set: &ShardSet, cordons: &Cordons) -> Verdict {
     Err(format!("H2 the shares of {} shards are {shares:?}", set.count))
 }
 
-/// Checks that the members keep their reserved grants, and as many others as an even spread allows (H2).
+/// Checks that the members keep their reserved grants, and as many others as an even spread allows.
 fn few_shards_move(old: &ShardSet, new: &ShardSet, cordons: &Cordons) -> Verdict {
     let (known, reserved) = (by_fence(old), reserved(new, cordons));
     let was_kept = |grant: &ShardGrant| known.get(&grant.fence).is_some_and(|(_, was)| !was.is_revoked);

@@ -218,12 +218,12 @@ impl Ledger {
         self.pass_answers(actor);
     }
 
-    /// Delivers the responses that an actor has given (H13).
+    /// Delivers the responses that an actor has given.
     fn pass_answers(&mut self, from: &ActorId) {
         std::mem::take(&mut self.mailbox(from).answers).into_iter().for_each(|(wait, it)| self.deliver(wait, it));
     }
 
-    /// Delivers the results of the tasks that have ended (H13). Returns true if one was awaited.
+    /// Delivers the results of the tasks that have ended. Returns true if one was awaited.
     fn follow_tasks(&mut self, changes: &[ClusterChange], state: &State) -> bool {
         let awaited = self.awaited.len();
         for change in changes {

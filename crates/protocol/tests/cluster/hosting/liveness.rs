@@ -30,7 +30,7 @@ impl World {
         self.the_sum_is_kept()
     }
 
-    /// Checks that every process is a member and works under its grants. None is revoked, so the shares are even (H2).
+    /// Checks that every process is a member and works under its grants. None is revoked, so the shares are even.
     fn all_shards_are_served(&self) -> Verdict {
         for purpose in SetPurpose::ALL {
             let set = shard_set(&self.check.oracle.state, purpose);

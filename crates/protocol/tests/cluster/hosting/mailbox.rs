@@ -62,7 +62,7 @@ pub struct Letter {
     pub wait: Option<usize>,
     /// The grant that was revoked already when it came.
     revoked: Option<Fence>,
-    /// For a call of the singleton, the end of its caller's wait (H21).
+    /// For a call of the singleton, the end of its caller's wait.
     pub deadline: Option<ClusterTime>,
     is_of_timer: bool,
     failures: u32,
@@ -90,7 +90,7 @@ impl Letter {
 }
 
 impl Mailbox {
-    /// Follows a message that a client has sent. It has a new id, unless its idempotency key is known (H9).
+    /// Follows a message that a client has sent. It has a new id, unless its idempotency key is known.
     pub fn accept(&mut self, message: &NewMessage, id: MessageId, before: Revision, revoked: Option<Fence>) -> Verdict {
         let waiting = self.letters.iter().filter_map(|letter| Some((letter.id?, &letter.message.once)));
         let mut known = waiting.chain(self.stored.iter().map(|(id, (_, once))| (*id, once)));
@@ -109,7 +109,7 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Follows a caller that confirms these replies (H9).
+    /// Follows a caller that confirms these replies.
     pub fn confirm(&mut self, received: &[MessageId], frees_keys: bool) {
         use ActorFailure::{Failed, Refused, UnreadableMessage, UnreadableState};
         let is_freed = |id: &MessageId| {
@@ -121,8 +121,8 @@ impl Mailbox {
         self.stored.retain(|id, (_, once)| !received.contains(id) || (once.is_some() && !is_freed(id)));
     }
 
-    /// Removes the calls of the singleton whose callers have stopped waiting (H21). `before` is the newest revision
-    /// before the command.
+    /// Removes the calls of the singleton whose callers have stopped waiting. `before` is the newest revision before
+    /// the command.
     pub fn withdraw_calls(&mut self, before: Revision, is_abandoned: impl Fn(MessageId, ClusterTime) -> bool) {
         let count = self.letters.len();
         self.letters.retain(|letter| letter.id.zip(letter.deadline).is_none_or(|(id, end)| !is_abandoned(id, end)));
@@ -171,7 +171,7 @@ impl Mailbox {
         Ok(state)
     }
 
-    /// Follows a turn of the first letter. One that fails stays until its last try (H7).
+    /// Follows a turn of the first letter. One that fails stays until its last try.
     pub fn turn(&mut self, result: TurnResult, retry: ActorRetry, time: ClusterTime) {
         let first = &mut self.letters[0];
         first.failures += u32::from(result.is_err());
@@ -195,7 +195,7 @@ impl Mailbox {
         }
     }
 
-    /// Follows the removal of a dead letter, or its replay with the same id and idempotency key (H12).
+    /// Follows the removal of a dead letter, or its replay with the same id and idempotency key.
     pub fn take_dead(&mut self, id: MessageId, is_replayed: bool, time: ClusterTime) {
         let index = self.dead.iter().position(|letter| letter.id == Some(id)).expect("they were compared");
         let Letter { mut message, origin, .. } = self.dead.remove(index);
@@ -229,7 +229,7 @@ impl Mailbox {
         letter
     }
 
-    /// Replaces or cancels the timer, also if it has fired (H8).
+    /// Replaces or cancels the timer, also if it has fired.
     pub fn set_timer(&mut self, timer: Option<(ClusterTime, Bytes)>) {
         self.withdrawn_by = self.withdrawn_by.or(self.has_fired().then_some("H8"));
         self.letters.retain(|letter| !letter.is_of_timer);
@@ -273,7 +273,7 @@ impl Mailbox {
     }
 }
 
-/// Returns the number of tries of a message that fails in this way (H7).
+/// Returns the number of tries of a message that fails in this way.
 fn tries(retry: ActorRetry, is_call: bool, failure: &ActorFailure) -> u32 {
     match (retry == ActorRetry::DEFAULT, is_call, failure) {
         (_, _, ActorFailure::Rejected { .. }) => 1,

@@ -4,7 +4,7 @@
 //!
 //! * Work on a shard begins only when no other process may take a step on it (H1).
 //! * The singleton gets a message at most once, after the log has taken it for this instance (H10).
-//! * It gets no call that had timed out or was withdrawn by then (H21).
+//! * It gets no call that had timed out or was withdrawn by then.
 //! * An account has one turn at a time among the hosts with live sessions (H11).
 
 use tenure_protocol::hosting::{BatchRun, HostInput};

@@ -23,7 +23,7 @@ pub struct JobBook {
     deaths: BTreeMap<JobId, u64>,
     /// The number of the last entry with a result.
     last_result: usize,
-    /// The number of members that were granted in such an entry (J12).
+    /// The number of members that were granted in such an entry.
     pub refills: usize,
 }
 
@@ -62,7 +62,7 @@ impl Oracle {
         if hooks == failed { Ok(()) } else { Err(format!("J9 {failed} jobs have failed, and {hooks} hooks run")) }
     }
 
-    /// Checks that a member gets a new task only after the last one has ended and stopped, and only one (J7).
+    /// Checks that a member gets a new task only after the last one has ended and stopped, and only one.
     fn takes_a_free_place(&mut self, member: (JobId, u64), id: TaskId) -> Verdict {
         match self.jobs.members.insert(member, id) {
             Some(old) if self.may_run(old) || !self.tasks[old.0 as usize - 1].is_ended => {
@@ -75,7 +75,7 @@ impl Oracle {
         }
     }
 
-    /// Checks a grant against the stop and the limit of its job (J4, J5, J6).
+    /// Checks a grant against the stop and the limit of its job (J4, J5).
     fn starts_with_room(&self, job: JobId, id: TaskId) -> Verdict {
         let Some(view) = self.jobs.views.get(&job).filter(|view| view.stop.is_none()) else {
             return Err(format!("J5 {id} was granted after {job} had stopped"));
@@ -87,7 +87,7 @@ impl Oracle {
         }
     }
 
-    /// Checks that a member has got permits of named limits only if its job has room for it (J13, J15).
+    /// Checks that a member has got permits of named limits only if its job has room for it.
     fn admits_with_room(&self, job: &JobView, changes: &[ClusterChange]) -> Verdict {
         let Some(most) = job.settings.is_paused.then_some(0).or(job.settings.max_running) else { return Ok(()) };
         let has_permits = |id: &TaskId| {
@@ -106,7 +106,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks the counts of a job, and that it has ended exactly if they say so (J3).
+    /// Checks the counts of a job, and that it has ended exactly if they say so.
     fn counts_equal_members(&self, job: &JobView) -> Verdict {
         let mut found = [0_u64; TaskStage::ALL.len()];
         for task in self.jobs.tasks_of(job.id) {
@@ -154,7 +154,7 @@ pub fn definition(state: &State, id: TaskId) -> Option<TaskDefinition> {
     Some(found.ok()?.pop()??.definition)
 }
 
-/// Checks a grant against the pause and the priority of its job (J15, J16). One portion reaches all members here.
+/// Checks a grant against the pause and the priority of its job. One portion reaches all members here.
 fn starts_as_set(job: &JobView, task: &LiveTask) -> Verdict {
     let (id, priority) = (task.id, task.spec.priority);
     if job.settings.is_paused {

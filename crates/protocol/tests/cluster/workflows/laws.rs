@@ -1,4 +1,5 @@
-//! The laws of workflows (W1 to W28). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1, W7, W8, W12, W14). They follow the log, and compare the state with `model` after each
+//! command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -125,7 +126,7 @@ impl Laws {
         require(is_right, || format!("{} a handler of {id} sees {record:?}, not {step:?}", step.rule()))
     }
 
-    /// Checks that the worker of the live attempt is told the present round (W19).
+    /// Checks that the worker of the live attempt is told the present round.
     pub fn may_begin(&self, id: TaskId, fence: Fence, restarts: u32) -> Verdict {
         let task = &self.tasks[&id];
         require(task.restarts == restarts || task.fence != Some(fence), || format!("W19 {id} repeats round {restarts}"))
@@ -285,7 +286,7 @@ impl Laws {
         details(state, *last).is_some_and(|it| it.replay.is_none()).then_some(*last)
     }
 
-    /// Returns a new child. It is done immediately if, and only if, it continues a child that is done (W9).
+    /// Returns a new child. It is done immediately if, and only if, it continues a child that is done.
     fn child(&mut self, id: TaskId, command: &Command, state: &State) -> Result<Task, String> {
         let Command::Client { operation: Operation::Step { task: parent, name, .. }, .. } = command else {
             return Err(format!("W6 no step has submitted the child {id}"));
@@ -316,7 +317,7 @@ impl Laws {
         Task::started(key, previous, first, state.time())
     }
 
-    /// Checks that the task in the answer has the key and the signal (W24).
+    /// Checks that the task in the answer has the key and the signal.
     fn follow_signal_with_start(&mut self, request: &SignalWithStart, answer: &Answer, state: &State) -> Verdict {
         let Answer::Submitted(submitted) = answer else { return Ok(()) };
         let (id, SignalWithStart { name, id: signal, value, .. }) = (submitted[0].task, request);
@@ -326,7 +327,7 @@ impl Laws {
         require(is_right, || format!("W24 {request:?} got {answer:?}"))
     }
 
-    /// Checks that a key has at most one unfinished task, and that the end of a task leaves no signal behind (W24).
+    /// Checks that a key has at most one unfinished task, and that the end of a task leaves no signal behind.
     fn keys_have_one_task(&self) -> Verdict {
         let mut keys = BTreeSet::new();
         for (id, task) in self.open.iter().map(|id| (id, &self.tasks[id])) {
@@ -337,7 +338,7 @@ impl Laws {
         Ok(())
     }
 
-    /// Returns the task that gets a signal for this one: its last successor, unless it is a repetition (W5, W18).
+    /// Returns the task that gets a signal for this one: its last successor, unless it is a repetition.
     fn receiver(&self, id: TaskId, name: &str, action: &StepAction, state: &State) -> TaskId {
         let is_known = |task: &Task| match action {
             StepAction::Send { id: signal, .. } => task.knows(name, signal),
@@ -395,8 +396,8 @@ impl Laws {
         require(is_right, || format!("{rule} {action:?} for {name} of {id} got {answer:?}"))
     }
 
-    /// Returns true if a step has too few children to continue a former child with a result or a finished round (W9).
-    /// No simulated handler changes its children in another way.
+    /// Returns true if a step has too few children to continue a former child with a result or a finished round. No
+    /// simulated handler changes its children in another way.
     fn leaves_out_finished_child(&self, (id, name): (TaskId, &str), action: &StepAction) -> bool {
         let StepAction::Children { part, .. } = action else { return false };
         let former = self.tasks.get(&id).and_then(|task| task.steps.get(name)?.former.as_ref());
@@ -404,14 +405,14 @@ impl Laws {
         left_out.any(|child| child.end == Some(TaskStage::Done) || child.restarts > 0)
     }
 
-    /// Checks that the state accepts a remedy exactly if the model does (W22).
+    /// Checks that the state accepts a remedy exactly if the model does.
     fn follow_remedy(&mut self, id: TaskId, remedy: &Remedy, answer: &Answer, state: &State) -> Verdict {
         let Some(task) = self.tasks.get_mut(&id).filter(|_| is_executed(answer)) else { return Ok(()) };
         let is_right = task.remedy(remedy, state.time()).is_some() == (*answer == Answer::Ok);
         require(is_right, || format!("W22 {remedy:?} for {id} got {answer:?}"))
     }
 
-    /// Checks that a part submits exactly the children that its step lacks (W6).
+    /// Checks that a part submits exactly the children that its step lacks.
     fn follow_children(
         &mut self,
         (id, name): (TaskId, &str),
@@ -435,7 +436,7 @@ impl Laws {
     }
 
     /// Checks that a new child has the key of an earlier one at its place, or of the child that it continues, unless
-    /// that key was undone (W12). No child of another round has it (W19).
+    /// that key was undone (W12). No child of another round has it.
     fn children_have_their_keys(
         &mut self,
         (id, name): (TaskId, &str),
@@ -554,7 +555,7 @@ impl Laws {
     fn compare_standing(&self, found: &TaskDetails, state: &State) -> Verdict {
         let (id, task) = (found.task, &self.tasks[&found.task]);
         let failures = found.failures;
-        // Each death from the third on is a failure, too (D47).
+        // Each death from the third on is a failure, too.
         let expected = task.failures + found.deaths.saturating_sub(2);
         require(failures == expected, || format!("W2, W4 {id} has used {failures} retries: {task:?}"))?;
         require(found.pause.is_some() == task.pause.is_some(), || format!("W10 {id} has {:?}: {task:?}", found.pause))?;
@@ -589,14 +590,14 @@ impl Laws {
         require(lost.is_none(), || format!("W6 the record of {lost:?} is removed before that of its parent"))
     }
 
-    /// Checks that the archive takes no task with queued signals before the shortest `keep` time has passed (W27).
+    /// Checks that the archive takes no task with queued signals before the shortest `keep` time has passed.
     fn signals_stay_in_memory(&self, state: &State) -> Verdict {
         let mut recent = self.done.iter().filter(|(_, end)| state.time() < **end + MIN_KEEP).map(|(id, _)| *id);
         let archived = recent.find(|id| !self.tasks[id].sent.is_empty() && state.task_stage(*id).is_none());
         require(archived.is_none(), || format!("W27 {archived:?} has forgotten the ids of its signals"))
     }
 
-    /// Checks that no replayed task looks dead again (D45).
+    /// Checks that no replayed task looks dead again.
     fn replayed_tasks_know_it(&self, state: &State) -> Verdict {
         let looks_dead = |id: TaskId| details(state, id).is_some_and(|it| it.replay.is_none());
         let found = self.replays.keys().find(|id| self.is_replayed(**id) && looks_dead(**id));
@@ -610,7 +611,7 @@ impl Laws {
             .is_some_and(|next| self.tasks[next].end != Some(TaskStage::Cancelled) || self.is_replayed(*next))
     }
 
-    /// Checks that only tasks that run, stop or wait for a worker have permits (W4).
+    /// Checks that only tasks that run, stop or wait for a worker have permits.
     fn sleepers_hold_no_permits(&self, state: &State) -> Verdict {
         let taken = content::<Vec<LimitView>>(state.query(&Query::Limit(LIMIT.into()))).pop().map_or(0, |it| it.taken);
         let may_hold = |id: &&TaskId| {
@@ -622,8 +623,8 @@ impl Laws {
         require(taken <= holders, || format!("W4 {taken} permits are taken, and {holders} tasks may have one"))
     }
 
-    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11), or with the key of
-    /// another run that has begun (W13).
+    /// Checks that only undo tasks and their descendants start with the key of a closing task, or with the key of
+    /// another run that has begun.
     fn key_is_not_reserved(&self, id: TaskId) -> Verdict {
         let Some(key) = self.tasks.get(&id).and_then(|task| task.limits.one_per.as_ref()) else { return Ok(()) };
         let root = self.root_of(id);

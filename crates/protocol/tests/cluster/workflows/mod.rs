@@ -4,8 +4,8 @@
 //! A second implementation (`model`) follows the log, and `laws` compares the state with it. `bare` checks the same
 //! laws in scripts without nodes.
 //!
-//! Only scripts have the runs of a schedule (W13), a restore (W15), unread signals (W21), new inputs and reopened steps
-//! (W22), and the replay of an undo task. Waits until a date and full clusters have tests on one state.
+//! Only scripts have the runs of a schedule, a restore, unread signals, new inputs and reopened steps, and the replay
+//! of an undo task. Waits until a date and full clusters have tests on one state.
 
 mod bare;
 mod callers;

@@ -163,7 +163,7 @@ impl Task {
         Some(0)
     }
 
-    /// Checks that each step that has ended keeps its number, and that new numbers exceed all others (W23).
+    /// Checks that each step that has ended keeps its number, and that new numbers exceed all others.
     pub fn follow_ends(&mut self, records: &[StepRecord]) -> Result<(), String> {
         let numbered = records.iter().filter(|record| record.end_order > 0);
         let ends: BTreeMap<String, u32> = numbered.map(|record| (record.name.clone(), record.end_order)).collect();

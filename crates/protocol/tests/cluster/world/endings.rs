@@ -1,4 +1,4 @@
-//! The check of the news that replicas give to their task histories (D28).
+//! The check of the news that replicas give to their task histories.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The errands of replicas. Their results arrive late, so that every fault can strike during a heavy entry (R9b).
+//! The errands of replicas. Their results arrive late, so that every fault can strike during a heavy entry.
 
 use super::*;
 

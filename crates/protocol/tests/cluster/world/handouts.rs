@@ -1,4 +1,4 @@
-//! The attempts that a node holds for programs, and the law for their losses (D47).
+//! The attempts that a node holds for programs, and the law for their losses.
 
 use tenure_protocol::worker::{Handout, HandoutInput, Input, RunOrder, Unreported};
 use tenure_protocol::{Attempt, Fence};

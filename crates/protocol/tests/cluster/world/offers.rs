@@ -1,4 +1,4 @@
-//! Offers that change: handlers that lend their slots, and programs that poll too late (D17, D21).
+//! Offers that change: handlers that lend their slots, and programs that poll too late.
 
 use tenure_protocol::client::CallWork;
 use tenure_protocol::effects::LocalInput;

@@ -1,4 +1,4 @@
-//! Submitters and tenants with tasks of mixed sizes and time limits, under the laws of the order of starts (M7 to M9).
+//! Submitters and tenants with tasks of mixed sizes and time limits, under the laws of the order of starts.
 
 use std::collections::BTreeMap;
 

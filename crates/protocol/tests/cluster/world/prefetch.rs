@@ -1,4 +1,4 @@
-//! Programs that prefetch: bursts of short tasks, and the check of the attempts that wait at a node (D43).
+//! Programs that prefetch: bursts of short tasks, and the check of the attempts that wait at a node.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl World {
     pub(super) fn check_prefetched(&mut self) {
         // The clock of a node may be slow.
         let longest = 2 * PREFETCH_WAIT.as_nanos() as u64;
-        // An attempt may also wait for a slot that was lent until a moment ago (D17).
+        // An attempt may also wait for a slot that was lent until a moment ago.
         let wrong = self.hosts.iter().filter(|host| self.options.has_prefetch && !host.has_lent).find_map(|host| {
             let is_wrong = |it: &&Relayed| {
                 let is_late = |at: u64| it.handout.is_queued() && at.max(host.paused_until) + longest < self.time;

@@ -1,4 +1,4 @@
-//! Tasks that ask for resources, on workers whose offers grow and shrink (M1 to M5).
+//! Tasks that ask for resources, on workers whose offers grow and shrink (M1).
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl World {
         Some(self.sized_tasks(at, 2, kind, &asked))
     }
 
-    /// Keeps all workers busy with small tasks, and checks that a large one starts among them (M3).
+    /// Keeps all workers busy with small tasks, and checks that a large one starts among them.
     pub fn large_task_starts_amid_small_ones(&mut self, client: usize) -> Verdict {
         if !self.has_resources() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Graceful shutdowns of several nodes, in the order of steps that a real node takes, and their laws (F47, F48):
+//! Graceful shutdowns of several nodes, in the order of steps that a real node takes, and their laws:
 //!
 //! * Within its drain time, a voter does not take the quorum away from a node that still works.
 //! * A node that has finished stays only for a node that still works, and only if the quorum needs it.

@@ -1,4 +1,4 @@
-//! Tests of the placement of tasks that workers have declined (D54).
+//! Tests of the placement of tasks that workers have declined.
 
 use std::assert_matches;
 

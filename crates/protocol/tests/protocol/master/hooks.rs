@@ -1,4 +1,4 @@
-//! Tests of the placement of failure hooks (M13).
+//! Tests of the placement of failure hooks.
 
 use tenure_protocol::access::EXEC;
 use tenure_state::{Resources, TaskDefinition, WorkerOffer};

@@ -1,4 +1,4 @@
-//! Tests of offers that change (D21).
+//! Tests of offers that change.
 
 use super::*;
 

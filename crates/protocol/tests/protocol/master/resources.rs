@@ -1,4 +1,4 @@
-//! Tests of the placement by resources. The scripts of the rules M1 to M5 show whole nodes.
+//! Tests of the placement by resources. The golden scripts about resources show whole nodes.
 
 use std::assert_matches;
 use std::collections::VecDeque;

@@ -35,8 +35,7 @@ async fn flush_present(client: &Client) {
 }
 
 /// Keeps all actors running while other leaving nodes may send to them, if no staying node could take them over. In
-/// each round, this node's own handlers finish, and their messages are delivered (F48 in `docs/internals/rules.md`).
-/// Stops when `give_up` resolves.
+/// each round, this node's own handlers finish, and their messages are delivered. Stops when `give_up` resolves.
 pub async fn serve_leaving_nodes(client: &Client, hosts: &ActorHosts, node: &NodeRuntime, give_up: impl Future) {
     let serve = async {
         if !hosts.is_last_host(client).await {

@@ -13,9 +13,9 @@
 //! * A shard has at most one grant that is not handed over (H1 in `docs/internals/rules.md`). A revocation is never
 //!   taken back.
 //! * When all revoked shards are released, the shares of the eligible members differ by at most one, apart from the
-//!   shards that cordoned members keep (H2).
+//!   shards that cordoned members keep.
 //! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that hold the
-//!   most shards already, so no other even distribution needs fewer moves (H2).
+//!   most shards already, so no other even distribution needs fewer moves.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

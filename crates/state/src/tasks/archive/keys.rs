@@ -7,8 +7,7 @@
 //! # Invariants
 //!
 //! * A key that the submitter has chosen lasts until the retention period of its task ends, as if the record had stayed
-//!   in memory. As with records, the exception is an acknowledged task in a cluster that has used half of its quota
-//!   (D22 in `docs/internals/rules.md`).
+//!   in memory. As with records, the exception is an acknowledged task in a cluster that has used half of its quota.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Archives the results of each team separately. A *team* is a prefix with a quota (A6 in `docs/internals/rules.md`).
+//! Archives the results of each team separately. A *team* is a prefix with a quota.
 //!
 //! A *result* here is the record of a done or cancelled task that is still in memory, and a *sweep* moves results to
 //! the archive. A team with a quota of 20 MiB would be full long before the whole cluster needs a sweep. So each team

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GpuSet(u64);
 
-/// The GPUs of a worker that lets the master choose the GPUs for each attempt (M2 in `docs/internals/rules.md`).
+/// The GPUs of a worker that lets the master choose the GPUs for each attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuOffer {

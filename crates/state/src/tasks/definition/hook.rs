@@ -45,10 +45,9 @@ numbered! {
         6 => pub failed: u64,
         /// The total number of tasks. It is 1 for the run of a schedule.
         7 => pub total: u64,
-        /// True if the run has not failed, but still had no worker at the next scheduled time (N7 in
-        /// `docs/internals/rules.md`).
+        /// True if the run has not failed, but still had no worker at the next scheduled time.
         8 => pub has_no_worker: bool,
-        /// True if the hook may read the record of that task (N8).
+        /// True if the hook may read the record of that task.
         9 => pub may_read: bool,
     }
 }
@@ -64,8 +63,8 @@ impl Hook {
         self.task.size()
     }
 
-    /// Refuses a hook whose task could not be submitted again for every failure (N5). For example, with an idempotency
-    /// key, the submission for the second failure would count as a duplicate.
+    /// Refuses a hook whose task could not be submitted again for every failure. For example, with an idempotency key,
+    /// the submission for the second failure would count as a duplicate.
     ///
     /// # Errors
     ///

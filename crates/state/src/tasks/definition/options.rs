@@ -5,7 +5,10 @@
 //!
 //! The options are grouped by their `OptionOwner`, which decides whether a replay or a retry keeps them. The prefix
 //! `7 =>` gives a field's number in the encoding (see `numbered!`). Options and facts are encoded in one list, so no
-//! number occurs twice in this file. A rule number such as D46 refers to `docs/internals/rules.md`.
+//! number occurs twice in this file.
+//!
+//! Every attempt and every replay has the headers of its task. Headers count against the quota, and are shown and
+//! removed together with the input.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -51,7 +54,7 @@ with_owners! {
             /// submitter.
             50 => pub submitter: Option<String>,
             /// The module that defines its function. A worker that has the task type from another module does not get
-            /// it (D61).
+            /// it.
             60, V12 => pub module: Option<String>,
         }
         Work {
@@ -114,24 +117,23 @@ with_owners! {
         30 => pub key_round: u32,
         /// The original task, if this one is a replay or a retry.
         31 => pub origin: Option<Box<Resumed>>,
-        /// True if its record is retained for replay, after its retention period and its idempotency key have ended
-        /// (D46 in `docs/internals/rules.md`).
+        /// True if its record is retained for replay, after its retention period and its idempotency key have ended.
         32 => pub is_lingering: bool,
         /// The number of times that it has restarted. The keys of its steps include it.
         35 => pub restarts: u32,
         /// True if it retries for hours by default, because it undoes a step (W7).
         36 => pub is_patient: bool,
         /// True if a schedule has submitted it, and it has since restarted itself. A run of a schedule counts as begun
-        /// once it has a step. The restart has removed the steps, so this field keeps that fact (W13).
+        /// once it has a step. The restart has removed the steps, so this field keeps that fact.
         37 => pub is_begun_run: bool,
         /// The GPUs that were granted to its last attempts, by attempt number.
         40 => pub granted_gpus: BTreeMap<u32, GpuSet>,
-        /// The beginning of its command line, in JSON, if it has run a command and is done (D53). Responses show it in
+        /// The beginning of its command line, in JSON, if it has run a command and is done. Responses show it in
         /// another field.
         41 => pub input_start: Option<Box<[u8]>>,
         /// The step that it undoes, if it is the undo task of a step or replays one.
         43 => pub undone_step: Option<Box<UndoneStep>>,
-        /// The workers that have declined its attempts (D54).
+        /// The workers that have declined its attempts.
         54 => pub declines: Vec<Decline>,
         /// True if it was ever paused because it could not continue with its steps, so that a client may have replaced
         /// its input.

@@ -2,7 +2,7 @@
 //!
 //! Suppose that every slot of a worker runs a task that has submitted children and waits for them. The children would
 //! never find a slot. So a worker's slots are counted for each depth separately while parents wait there: the parents
-//! have depth 0, and their children, with depth 1, can still start (D40 in `docs/internals/rules.md`).
+//! have depth 0, and their children, with depth 1, can still start.
 //!
 //! A parent that waits *lends* its slot and its CPUs, which means that other tasks may use them meanwhile. It keeps its
 //! other resources, such as memory and GPUs. A worker describes these conditions to the master in its *offer*
@@ -39,7 +39,7 @@ pub struct Parent {
 #[serde(transparent)]
 pub struct Depth(u8);
 
-/// The limits on the tasks that a worker accepts while parents wait there (D40).
+/// The limits on the tasks that a worker accepts while parents wait there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Nesting {
     /// The maximum number of attempts of all depths together. The master uses it instead of the offer's own `slots`,
@@ -52,7 +52,7 @@ pub struct Nesting {
 }
 
 /// The part of a worker's offer that concerns *resource holders*: tasks with resources that they keep while they wait
-/// for other tasks, such as a GPU (M14). The name calls them `keepers`.
+/// for other tasks, such as a GPU. The name calls them `keepers`.
 ///
 /// Suppose that a worker has two GPUs, and a parent with one of them waits for a child that needs a GPU, too. If the
 /// master gave the other GPU to a second such parent, neither child could ever start. So it keeps resources free for
@@ -112,7 +112,7 @@ impl Depth {
     /// The greatest depth. The children of such a task have it, too.
     pub const MAX: Self = Self(31);
 
-    /// The depth of a failure hook. So hooks have their own queues and their own capacity at each worker (M13).
+    /// The depth of a failure hook. So hooks have their own queues and their own capacity at each worker.
     pub const HOOK: Self = Self(32);
 
     /// Returns the depths for which a worker limits the number of attempts: all but `MAX`.

@@ -4,6 +4,10 @@
 //! the *standard*, which is the value that `TaskSpec::new` sets. But a [`TaskSpec`] has no way to say "not chosen". So
 //! a value there counts as chosen if it differs from the standard value, or if [`Options::chosen`] repeats it. For
 //! example, `retries: 5` needs no option, but an explicit `retries: 3` does, because 3 is the standard.
+//!
+//! The retry delay is the backoff, doubled for each earlier failure, with a jitter, and never exceeds the task's
+//! maximum delay. If the live attempt has reported a delay and then fails, that delay replaces it. A reported delay
+//! adds no retry, and applies only to the grant under which it was reported.
 
 use std::time::Duration;
 
@@ -52,7 +56,7 @@ numbered! {
 }
 
 /// The restrictions that a worker declares for a task kind. Unlike its other defaults, they hold whatever the submitter
-/// has chosen (D62 in `docs/internals/rules.md`).
+/// has chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Safeguards {
     /// True if the tasks run at most once.
@@ -75,8 +79,7 @@ pub enum Jitter {
 }
 
 impl AttemptPolicy {
-    /// Returns the policy of a task: the submitter's choices, then the worker's defaults, then the standard (D34 in
-    /// `docs/internals/rules.md`).
+    /// Returns the policy of a task: the submitter's choices, then the worker's defaults, then the standard.
     pub fn of(spec: &TaskSpec, options: &Options) -> Self {
         let chosen = PolicyChoices::of_submitter(spec, options);
         let mut defaults = options.facts.defaults.as_deref().cloned().unwrap_or_default();
@@ -96,7 +99,7 @@ impl AttemptPolicy {
         }
     }
 
-    /// Returns the retry delay after a failed attempt (D32). `failures` includes that attempt.
+    /// Returns the retry delay after a failed attempt. `failures` includes that attempt.
     ///
     /// The random part is a hash of the attempt, because all replicas must compute the same value.
     pub fn pause(&self, attempt: Attempt, failures: u32) -> Duration {

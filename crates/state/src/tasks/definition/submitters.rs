@@ -2,7 +2,7 @@
 //!
 //! The node that has checked the token writes its name into the request. The state passes it on to the members of a
 //! job, to the runs of a schedule, and to the children, hooks, undo tasks and replays of a task. The master divides the
-//! slots fairly among submitters (M7 in `docs/internals/rules.md`).
+//! slots fairly among submitters.
 
 use crate::bounds::COMMAND_BYTES;
 use crate::tasks::Tasks;

@@ -14,8 +14,8 @@
 //!
 //! # Invariants
 //!
-//! * Only acknowledged records are evicted during their retention period: the oldest first, and dead tasks last (D22 in
-//!   `docs/internals/rules.md`). If prefixes have quotas, `life::expiry` chooses the prefix first.
+//! * Only acknowledged records are evicted during their retention period: the oldest first, and dead tasks last. If
+//!   prefixes have quotas, `life::expiry` chooses the prefix first.
 //! * The idempotency key of an at-most-once task lasts for the whole retention period.
 
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //! (F13 in `docs/internals/rules.md`). The effects are applied by the same command that records the result. That
 //! happens at most once per task, so the effects are applied once even if several attempts ran to completion. If one
 //! effect is refused, none is applied and the task fails without a retry, because another attempt would produce the
-//! same effects (F9). A task with steps pauses instead (W10).
+//! same effects (F9). A task with steps pauses instead.
 //!
 //! `check_result` makes the checks that need no state, and `Metadata::perform` applies the effects. Its parameter
 //! `step` is the context of the log entry that is being applied, and not a step of a workflow.
@@ -115,7 +115,7 @@ pub(crate) struct Metadata<'a> {
     pub(crate) quota: Quota,
     /// Size of everything except keys and counters, in bytes.
     pub(crate) others: u64,
-    /// True if the task's prefix is so far over its quota that the result cannot be stored (D55).
+    /// True if the task's prefix is so far over its quota that the result cannot be stored.
     pub(crate) is_overdrawn: bool,
 }
 

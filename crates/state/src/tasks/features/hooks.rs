@@ -5,13 +5,15 @@
 //! from being removed, so that the worker of `alert` can read the input and the output with
 //! [`Query::FailedTask`](crate::Query::FailedTask).
 //!
+//! A client that submits, replays or retries a task, or that sets, runs or resumes a schedule, must be allowed to
+//! submit its hook. A failed attempt and a cancellation submit no hook.
+//!
 //! # Invariants
 //!
-//! * The command that ends a task also submits its hook. A task ends once, so no fault repeats or loses a hook (N6 in
-//!   `docs/internals/rules.md`).
-//! * The task of a hook is never refused, neither for the quota nor because its kind is draining (N2). The hook of a
-//!   task needs no other bound, because the quota has counted it as a part of that task.
-//! * The task of a hook has no hook, schedule or job, so its own failure starts no further hook (N3).
+//! * The command that ends a task also submits its hook. A task ends once, so no fault repeats or loses a hook.
+//! * The task of a hook is never refused, neither for the quota nor because its kind is draining. The hook of a task
+//!   needs no other bound, because the quota has counted it as a part of that task.
+//! * The task of a hook has no hook, schedule or job, so its own failure starts no further hook.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +119,7 @@ impl Tasks {
 }
 
 impl State {
-    /// Returns the failed task that a hook reports, if it has a record and the hook may read it (N8).
+    /// Returns the failed task that a hook reports, if it has a record and the hook may read it.
     #[doc(hidden)]
     pub fn failed_task(&self, hook: TaskId, part: TaskPart) -> Option<TaskDetails> {
         let hook = self.tasks.records.get(&hook)?.record();

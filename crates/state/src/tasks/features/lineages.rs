@@ -1,4 +1,4 @@
-//! Lineages: chains of tasks that have tried the same work, one after the other (D45 in `docs/internals/rules.md`).
+//! Lineages: chains of tasks that have tried the same work, one after the other.
 //!
 //! Suppose that t1 fails and is replayed as t5, which fails and is replayed as t9. These three form a lineage. Each
 //! finished task records its **successor**: its replay, its retry, or a new task of the same kind that reuses its freed
@@ -181,8 +181,8 @@ impl Tasks {
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
 
         // Usually, the tasks with an alias belong to the holder's lineage, so following that lineage finds the newest
-        // task. But the task of a signal-with-start (W24) may be younger than the holder without being its successor.
-        // So both lineages are followed, and the newest task wins.
+        // task. But the task of a signal-with-start may be younger than the holder without being its successor. So both
+        // lineages are followed, and the newest task wins.
         let alias = aliased().filter(|_| holder.is_none() || self.rules.follows_aliases());
         holder.into_iter().chain(alias).filter_map(|task| self.lineages.on_from(*task).last()).max()
     }

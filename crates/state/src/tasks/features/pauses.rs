@@ -72,8 +72,8 @@ pub struct PauseView {
 pub struct Pauses {
     kinds: OrdMap<Arc<str>, KindPause>,
     workers: OrdSet<NodeId>,
-    /// The prefixes whose tasks get no attempts, because they are too far over their quotas (D55 in
-    /// `docs/internals/rules.md`). Only the master's copy has them.
+    /// The prefixes whose tasks get no attempts, because they are too far over their quotas. Only the master's copy has
+    /// them.
     halted: Vec<Arc<str>>,
     /// The sum of the hashes of all orders, which is updated with each change.
     digest: Sum,

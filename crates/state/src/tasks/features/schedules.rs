@@ -16,13 +16,16 @@
 //! refuses a value with a field that this build does not know. A record's *weight* is the size that it counts for in
 //! the quota.
 //!
+//! A change of a schedule keeps its paused state and its counts. If the scheduled times are unchanged, it also keeps
+//! its rhythm: a run every hour stays at the same minute.
+//!
 //! # Invariants
 //!
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick
 //!   than the expected one changes nothing.
 //! * The tasks of one schedule never run concurrently, unless its overlap is [`Overlap::Parallel`]. A run may begin
 //!   between two attempts of another run, unless that other run is a workflow that has reached a step. It then keeps
-//!   the schedule's `one_per` key, which only one task may hold at a time (W13 in `docs/internals/rules.md`).
+//!   the schedule's `one_per` key, which only one task may hold at a time.
 //! * Nothing in the state computes with time zones, because nodes may have different versions of the time zone
 //!   database (see `local_times`).
 
@@ -192,7 +195,7 @@ pub enum ScheduleOperation {
         next: UnixTime,
     },
     /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused
-    /// with [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50).
+    /// with [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another.
     Replace {
         /// The name.
         name: String,

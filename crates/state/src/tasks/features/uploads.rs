@@ -9,8 +9,7 @@
 //! # Invariants
 //!
 //! * One content has one upload, however many clients announce it.
-//! * An upload stays while the record of a task or a schedule names it, or its lease lasts. Then it is removed (O8 in
-//!   `docs/internals/rules.md`).
+//! * An upload stays while the record of a task or a schedule names it, or its lease lasts. Then it is removed.
 //! * An upload takes its id from the sequence of task ids. Nodes therefore name and erase its file like an output.
 
 use std::collections::{BTreeMap, BTreeSet};

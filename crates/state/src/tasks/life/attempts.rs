@@ -318,7 +318,7 @@ impl Tasks {
                         return self.end(id, Some(grant), state, Ender::Worker, step);
                     }
                     // The result cannot be stored, but the task is paused instead of failed. A failure would undo the
-                    // steps of work that has succeeded (W10).
+                    // steps of work that has succeeded.
                     Err(why) if may_pause && self.rules.pauses_at_refused_results() => {
                         return self.suspend(id, grant, &Suspension::Pause(StepPause::at_result(&why)), metadata, step);
                     }

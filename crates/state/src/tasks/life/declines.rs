@@ -1,13 +1,12 @@
-//! The rule for attempts that a worker declines, because its machine lacks something that the task needs (D54 in
-//! `docs/internals/rules.md`).
+//! The rule for attempts that a worker declines, because its machine lacks something that the task needs.
 //!
 //! For example, a command needs its working directory, and one node has not mounted it. The attempt never started, so
 //! it uses no retry, and even an at-most-once task gets another one. The task fails when no other worker is left to
 //! try.
 //!
 //! A worker may also *pass on* a task: it declines although it could run the task, because another worker may suit it
-//! better. An attempt that pauses its task is recorded in the same way (W10), because during a rolling deployment,
-//! another worker may have the code that the task needs.
+//! better. An attempt that pauses its task is recorded in the same way, because during a rolling deployment, another
+//! worker may have the code that the task needs.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,5 @@
 //! Changes of a pending task's depth. A task that an attempt waits for moves below that attempt, as if it were its
-//! child, so that it can use the slot that the attempt lends (D41 in `docs/internals/rules.md`).
+//! child, so that it can use the slot that the attempt lends.
 
 use crate::tasks::Tasks;
 use crate::types::TaskId;

@@ -2,8 +2,8 @@
 //!
 //! A record expires after its retention period (`keep`), which is an hour by default. But a task that fails on Friday
 //! night should still be replayable on Monday. So if the submitter has chosen no period, a dead task only loses its
-//! idempotency key at that time, and its record is **retained for replay** (D46 in `docs/internals/rules.md`). The
-//! stored flag for this is [`is_lingering`](crate::TaskFacts::is_lingering).
+//! idempotency key at that time, and its record is **retained for replay**. The stored flag for this is
+//! [`is_lingering`](crate::TaskFacts::is_lingering).
 //!
 //! When memory is short, two classes of records are **evicted** before they expire: first the records whose outcome a
 //! client has acknowledged, and then the retained records. Done and cancelled tasks may move to the `archive` instead.

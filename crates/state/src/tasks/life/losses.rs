@@ -1,4 +1,4 @@
-//! The rule for attempts that are lost with their workers (D47 in `docs/internals/rules.md`).
+//! The rule for attempts that are lost with their workers.
 //!
 //! The first two losses of a task are *free*: they do not count against it, because workers fail for many reasons. Each
 //! further loss counts as a failure and uses a retry, because the task may be the cause. The crash of an external
@@ -10,7 +10,7 @@
 //! reports a failure, because only a reported failure can carry the reason.
 //!
 //! A machine that has only lost contact looks dead, too. When its process returns, the loss is *excused*: it stops
-//! counting against the task (D56).
+//! counting against the task.
 
 use crate::bounds::MAX_DEATHS;
 use crate::migration::Rules;

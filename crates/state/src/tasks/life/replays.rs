@@ -1,4 +1,4 @@
-//! Replays of dead tasks, in the order of their dependencies (D45 in `docs/internals/rules.md`).
+//! Replays of dead tasks, in the order of their dependencies.
 //!
 //! Suppose that t2 has failed because t1, which it waited for, has failed. An operator replays both, which creates t3
 //! for t1 and t4 for t2. Then t4 must wait for t3, because t1 will never have a result.

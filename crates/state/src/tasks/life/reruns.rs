@@ -75,9 +75,8 @@ impl Tasks {
     }
 
     /// Refuses to replay a child, because its parent handles its outcome, or a task that is still closing. Also refuses
-    /// a task that has a *rival* (W24 in `docs/internals/rules.md`). For example, the task of a customer has failed,
-    /// and a later signal-with-start has started a new task with the same key. A replay would give that key two
-    /// unfinished tasks.
+    /// a task that has a *rival*. For example, the task of a customer has failed, and a later signal-with-start has
+    /// started a new task with the same key. A replay would give that key two unfinished tasks.
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
         // The last argument of `require` is the id of the task that the refusal names.
         let parent = self.parent_of_dead(dead);

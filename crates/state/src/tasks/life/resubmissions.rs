@@ -1,5 +1,4 @@
-//! Resubmissions: a new task that has the kind and the freed idempotency key of a dead task becomes its successor (D45
-//! in `docs/internals/rules.md`).
+//! Resubmissions: a new task that has the kind and the freed idempotency key of a dead task becomes its successor.
 //!
 //! Suppose that the task with the key `invoice-7` has failed, and the application later submits `invoice-7` again. An
 //! operator who then replays all dead tasks must not run it a third time. The key identifies the work, whatever the

@@ -5,8 +5,6 @@
 //! causes for removing a record, and `Removal::prevented_by` says which reasons prevent which cause. For example, an
 //! operator can drop a dead task that a follower still needs, but that record does not expire.
 //!
-//! Codes such as W27 name rules in `docs/internals/rules.md`.
-//!
 //! # Invariants
 //!
 //! * Only [`Tasks::remove`] removes a record, and only if its task has finished.
@@ -24,7 +22,7 @@ enum RetentionReason {
     Closing,
     /// It is the current task of a member of a job. A retry of the job gives the member a new task.
     Job,
-    /// A follower or its own hook has *pinned* it, because the attempts of that task may read its outcome (D30, N8).
+    /// A follower or its own hook has *pinned* it, because the attempts of that task may read its outcome (D30).
     Pin,
     /// A follower is still recorded as waiting for it, because the state has not passed its end on to that task yet.
     UntoldFollower,
@@ -36,11 +34,11 @@ enum RetentionReason {
     /// It is the replay of a dead task that is still stored, and its idempotency key is the only sign that the dead
     /// task was replayed. Without it, that task could be replayed a second time. Only in old logs.
     ReplayMark,
-    /// The undo task of one of its steps has failed, and the replay of that task reads the step's value (W27).
+    /// The undo task of one of its steps has failed, and the replay of that task reads the step's value.
     UndoneValue,
-    /// It is needed to recognise duplicates of its queued signals (W27).
+    /// It is needed to recognise duplicates of its queued signals.
     SignalIds,
-    /// It has finished without receiving some of its queued signals, which is reported to operators (W25).
+    /// It has finished without receiving some of its queued signals, which is reported to operators.
     Undelivered,
 }
 

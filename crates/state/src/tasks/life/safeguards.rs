@@ -1,5 +1,4 @@
-//! Applies the [`Safeguards`] of a worker to a task that is about to be granted to it (D62 in
-//! `docs/internals/rules.md`).
+//! Applies the [`Safeguards`] of a worker to a task that is about to be granted to it.
 //!
 //! Suppose that the function `charge` is declared to run at most once, under the limit `bank`. A client in another
 //! language submits it by its name, and knows neither. So the task gets both from the worker before it starts.

@@ -58,7 +58,7 @@ pub(crate) struct Record {
     pub(in crate::tasks) attempts: u32,
     /// Attempts that failed or timed out. They count as used retries.
     pub(in crate::tasks) failures: u32,
-    /// Attempts whose worker died. From the third on, they are failures, too (D47 in `docs/internals/rules.md`).
+    /// Attempts whose worker died. From the third on, they are failures, too.
     pub(in crate::tasks) deaths: u32,
     /// The last attempts, oldest first.
     past: VecDeque<Past>,
@@ -511,7 +511,7 @@ impl Record {
     }
 
     /// Copies the beginning of a command line to the options before the input is dropped. All commands have the same
-    /// task type, so lists could otherwise not show what has run (D53).
+    /// task type, so lists could otherwise not show what has run.
     fn keep_input_start(&mut self) {
         self.options = self.options.with_facts(|facts| facts.input_start = self.input_start());
     }

@@ -1,4 +1,4 @@
-//! The beginning of a command, which outlasts its input (D53).
+//! The beginning of a command, which outlasts its input.
 
 use super::*;
 use tenure_state::access::EXEC;

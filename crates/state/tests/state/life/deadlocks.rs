@@ -1,4 +1,4 @@
-//! The search for tasks that wait for each other (D23).
+//! The search for tasks that wait for each other.
 
 use std::assert_matches;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The depths of tasks with many ancestors (D40).
+//! The depths of tasks with many ancestors.
 
 use super::*;
 use tenure_state::Parent;

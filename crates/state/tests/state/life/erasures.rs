@@ -1,4 +1,4 @@
-//! Erased tasks (D48) and delivered members (J14).
+//! Erased tasks (D48) and delivered members.
 
 use std::collections::BTreeSet;
 

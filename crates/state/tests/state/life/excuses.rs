@@ -1,4 +1,4 @@
-//! Losses that do not count against a task, because its worker had only lost contact (D56).
+//! Losses that do not count against a task, because its worker had only lost contact.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The headers of tasks (D31).
+//! The headers of tasks.
 
 use std::assert_matches;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The permits of tasks that find no worker, or that wait for another limit (M15).
+//! The permits of tasks that find no worker, or that wait for another limit.
 
 use std::assert_matches;
 

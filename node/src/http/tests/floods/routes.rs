@@ -9,11 +9,11 @@ use self::Flood::{Attempts, Logs, Requests, Steps};
 /// The rule that must stop a flood.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Flood {
-    /// The requests are refused at the quota of their prefix (D52 in `docs/internals/rules.md`).
+    /// The requests are refused at the quota of their prefix.
     Requests,
-    /// The requests add to an accepted task, and are refused when the spare capacity is used up (D55).
+    /// The requests add to an accepted task, and are refused when the spare capacity is used up.
     Steps,
-    /// Each round has an attempt of its own. When the spare capacity is used up, no further attempt starts (D55).
+    /// Each round has an attempt of its own. When the spare capacity is used up, no further attempt starts.
     Attempts,
     /// Each round has an attempt of its own. Nothing is refused, and the node removes the logs of this team.
     Logs,

@@ -115,7 +115,7 @@ class LocalStore:
         #: The independent tasks that it has submitted, by their keys. They run after its end.
         self.spawned: dict[str, Described] = {}
         self._undone = undone
-        #: The number of failed attempts since the last progress (W2 in ``docs/internals/rules.md``).
+        #: The number of failed attempts since the last progress.
         self.failures = 0
         self._run_child = run_child
         self._level = level

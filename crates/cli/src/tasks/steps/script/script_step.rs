@@ -69,8 +69,8 @@ impl<'a> ScriptStep<'a> {
         Ok(Some(step))
     }
 
-    /// *Blames* this step: tells the cluster that if the attempt fails at this point, a replay must run this step again
-    /// (W9 in `docs/internals/rules.md`).
+    /// *Blames* this step: tells the cluster that if the attempt fails at this point, a replay must run this step
+    /// again.
     pub(super) async fn blame(&self) -> Result<(), Diagnostic> {
         let mut blame = BlameStep::default();
         (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());

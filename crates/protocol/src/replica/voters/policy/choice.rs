@@ -25,9 +25,8 @@
 //! # Invariants
 //!
 //! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
-//! * Votes do not move back and forth forever. A move to another zone shrinks the majority of a zone (F36 in
-//!   `docs/internals/rules.md`). A return never enlarges it, and shortens the list of former voters that the stand-in
-//!   has replaced (F37).
+//! * Votes do not move back and forth forever. A move to another zone shrinks the majority of a zone. A return never
+//!   enlarges it, and shortens the list of former voters that the stand-in has replaced.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Races and the queue of signals (W17, W18). The model keeps every signal, and searches them anew for each decision.
+//! Races and the queue of signals. The model keeps every signal, and searches them anew for each decision.
 
 use bytes::Bytes;
 use tenure_protocol::ClusterTime;

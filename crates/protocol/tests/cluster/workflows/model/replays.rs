@@ -1,4 +1,4 @@
-//! The steps and the signals that a replay takes over (W9).
+//! The steps and the signals that a replay takes over.
 
 use tenure_protocol::TaskId;
 use tenure_state::{StepKind, StepOutcome, StepRecord, TaskStage};

@@ -1,4 +1,4 @@
-//! The tasks that signals start, one after the other, for one key (W24).
+//! The tasks that signals start, one after the other, for one key.
 
 use tenure_protocol::ClusterTime;
 use tenure_state::{SignalWithStart, TaskStage};

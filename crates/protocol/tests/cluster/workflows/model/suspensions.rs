@@ -1,4 +1,4 @@
-//! Suspensions: sleeping, restarts, pauses and their remedies (W16, W19, W21, W22).
+//! Suspensions: sleeping, restarts, pauses and their remedies.
 
 use bytes::Bytes;
 use tenure_protocol::ClusterTime;

@@ -1,4 +1,4 @@
-//! The losers that a step keeps of a race between branches (W28).
+//! The losers that a step keeps of a race between branches.
 
 use tenure_protocol::Fence;
 use tenure_state::bounds::MAX_LOSERS;

@@ -1,4 +1,4 @@
-//! Waits that give their signals back (W26).
+//! Waits that give their signals back.
 
 use tenure_protocol::Fence;
 use tenure_state::StepKind;

@@ -1,4 +1,4 @@
-//! The workflows that a restored or recovered cluster inherits from the lost one (W15 in `docs/internals/rules.md`).
+//! The workflows that a restored or recovered cluster inherits from the lost one.
 //!
 //! Suppose that a backup shows a workflow that waits for an approval. The lost cluster may have received that signal
 //! and run further steps, and the new cluster knows of neither. The steps can run again, because they have the same

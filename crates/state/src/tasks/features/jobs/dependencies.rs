@@ -1,8 +1,11 @@
-//! Jobs that wait for other jobs (J17 in `docs/internals/rules.md`).
+//! Jobs that wait for other jobs.
 //!
 //! Suppose that the job `report` must run after the job `import`. Until then, `report` may start zero members, like a
 //! paused job. So neither the wait nor its end has to visit the members. When `import` finishes, it only marks `report`
 //! as changed. Each changed job then checks the statuses of the jobs that it waits for.
+//!
+//! The awaited job must succeed or, with `any_end`, finish. Otherwise the waiting job stops and submits its hook. Its
+//! retry is then refused until the awaited job is retried or the wait is cleared.
 //!
 //! # Invariants
 //!

@@ -12,8 +12,11 @@
 //!
 //! The children of a workflow's step form a job, too. The workflow's task is the *owner* of that job.
 //!
-//! A pair `(id, n)` is the member with the number `n`, which counts from 1. Codes such as J9 name rules in
-//! `docs/internals/rules.md`.
+//! A pair `(id, n)` is the member with the number `n`, which counts from 1.
+//!
+//! No member is granted after `max_failures` members have failed or were lost since the job's last retry. A job submits
+//! its failure hook once, in the command in which it finishes with a new dead member or is abandoned. A job that a
+//! client cancels or removes submits no hook.
 
 use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};
@@ -100,13 +103,13 @@ impl Tasks {
         }
     }
 
-    /// Tells the task limits how many further members of a job may start (J13 in `docs/internals/rules.md`).
+    /// Tells the task limits how many further members of a job may start.
     pub(super) fn share_room_with_limits(&mut self, id: JobId) {
         let room = self.jobs.room.get(&id).filter(|_| self.jobs.statuses[&id].ended.is_none());
         self.permits.set_room(id, room.copied());
     }
 
-    /// Submits the hook of a job that is finishing, if the job has failed (J9). Returns the hook's task.
+    /// Submits the hook of a job that is finishing, if the job has failed. Returns the hook's task.
     fn report_failure(&mut self, id: JobId, step: &mut Step<'_>) -> Option<TaskId> {
         let (job, status) = (self.jobs.records[&id].clone(), self.jobs.statuses[&id]);
         let hook = job.settings.on_failure.as_deref()?;
@@ -124,15 +127,15 @@ impl Tasks {
         let (failed, total) = (status.counts.dead(), status.counts.total());
         let kind = cause.task.and_then(|task| self.kind_of(task));
         // The hook may read the failed task only if that task's kind begins with `hook_prefix`, which was determined
-        // when the hook was set (N8).
+        // when the hook was set.
         let may_read = kind.zip(job.hook_prefix.as_ref()).is_some_and(|(kind, prefix)| kind.starts_with(prefix));
         Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, may_read, ..cause }, step))
     }
 }
 
 impl Jobs {
-    /// Records the outcome of a hook task of the job with this name, or of a replay of that task (N3). If the task is
-    /// dead, the job's status names it as `failed_hook`, until a later task of the hook is done.
+    /// Records the outcome of a hook task of the job with this name, or of a replay of that task. If the task is dead,
+    /// the job's status names it as `failed_hook`, until a later task of the hook is done.
     pub(in crate::tasks) fn follow_hook(&mut self, name: &str, task: TaskId, is_dead: bool) {
         let Some(&id) = self.names.get(name) else { return };
         // A task that is older than the job's last hook task is ignored. It may belong to a removed job with this name.

@@ -42,7 +42,7 @@ impl Tasks {
     }
 
     /// Marks the tasks in the list as delivered, which means that a client has saved their outputs. Ignores tasks that
-    /// are not finished members of the job (J14 in `docs/internals/rules.md`).
+    /// are not finished members of the job.
     pub(super) fn deliver_members(&mut self, id: JobId, tasks: &[TaskId]) -> Result<(), Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         for task in tasks {

@@ -25,7 +25,7 @@
 //! # Invariants
 //!
 //! * The members of a job have the numbers from 1 to their count. Each has one task, whose record has the input and
-//!   does not expire (J3 in `docs/internals/rules.md`).
+//!   does not expire.
 //! * Counts and indexes follow from the rows and the tasks, so a snapshot does not store them.
 //! * No command visits more than a fixed number of members.
 

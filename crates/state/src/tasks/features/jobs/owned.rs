@@ -1,4 +1,4 @@
-//! The jobs that workflow steps own (W6 in `docs/internals/rules.md`).
+//! The jobs that workflow steps own.
 //!
 //! When a step of a workflow starts 500 children, the state stores them as a job with 500 members, whose *owner* is the
 //! workflow's task. Clients can read such a job by its name, like any other. But it appears in no list of jobs, and

@@ -41,8 +41,7 @@ numbered! {
         4 => pub(super) kinds: BTreeSet<String>,
         5 => pub(super) expected: Option<u64>,
         6 => pub(super) owner: Option<TaskId>,
-        /// The prefix of the kinds whose tasks its hook may read. It is determined when the hook is set (N8 in
-        /// `docs/internals/rules.md`).
+        /// The prefix of the kinds whose tasks its hook may read. It is determined when the hook is set.
         7 => pub(super) hook_prefix: Option<String>,
         /// The progress of a priority change, which is applied in portions: the number of the first member that does
         /// not have the new priority yet, and the last task id from before the change. Tasks with greater ids were

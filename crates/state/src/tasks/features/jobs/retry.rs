@@ -1,5 +1,4 @@
-//! Runs finished members of a job again, by a retry of the job or by the replay of one dead task (J7 in
-//! `docs/internals/rules.md`).
+//! Runs finished members of a job again, by a retry of the job or by the replay of one dead task.
 //!
 //! For example, if member 7 has failed as task t42, a retry submits a new task t90 and makes it member 7. A large retry
 //! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
@@ -10,6 +9,8 @@
 //!
 //! The parameter `allowance` carries the limits that decide what a job may add, such as the quota and the draining task
 //! types. The parameter `step` is the context in which the command is applied, and is unrelated to workflows.
+//!
+//! A retry covers the failed and cancelled members. It covers lost or done members only on request.
 //!
 //! # Invariants
 //!

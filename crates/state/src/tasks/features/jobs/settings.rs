@@ -1,12 +1,12 @@
 //! Changes of a job's settings.
 //!
 //! Pausing a job only sets the flag `is_paused`, and changes neither `max_running` nor any task. While the flag is set,
-//! no member (a task of the job) is granted (J15 in `docs/internals/rules.md`).
+//! no member (a task of the job) is granted.
 //!
-//! A priority, however, is stored in each member and determines the member's position in many queues. Changing
-//! all members of a large job in one step would block the replica for too long. So a new priority reaches a limited
-//! number of members immediately, and further members with each `Expire` command that the master proposes (J16).
-//! The job's `priority_cursor` records how far the change has come.
+//! A priority, however, is stored in each member and determines the member's position in many queues. Changing all
+//! members of a large job in one step would block the replica for too long. So a new priority reaches a limited number
+//! of members immediately, and further members with each `Expire` command that the master proposes. The job's
+//! `priority_cursor` records how far the change has come.
 //!
 //! An `Allowance` has the quotas and tokens against which a change is checked. A `Step` collects the changes of the
 //! current command for the master, and is unrelated to the steps of a workflow.

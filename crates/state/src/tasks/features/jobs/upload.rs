@@ -11,11 +11,13 @@
 //! the condition holds, and `number` is a detail for the message, or zero. `Step` is the context of the log entry that
 //! is being applied, and `step.grant()` takes the next revision.
 //!
+//! Opening an existing job is refused if the signature or the number of members differs, and adding a member again is
+//! refused if its kind or input differs. A job can be closed only with exactly the members that it expects.
+//!
 //! # Invariants
 //!
-//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2 in
-//!   `docs/internals/rules.md`).
-//! * Members need no free quota as long as the reserve of their job covers them (J10).
+//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it.
+//! * Members need no free quota as long as the reserve of their job covers them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -261,7 +263,7 @@ impl Job {
         options.facts.is_child = self.owner.is_some();
         options.submitter = options.submitter.or_else(|| self.submitter.clone());
         if !options.facts.is_child {
-            // The job's name is the default tenant. Tenants take turns, so a large job blocks no other work (J11).
+            // The job's name is the default tenant. Tenants take turns, so a large job blocks no other work.
             options.tenant.get_or_insert_with(|| self.name.clone());
         }
         options.facts.job = Some(JobMembership { id, name: self.name.clone(), number });

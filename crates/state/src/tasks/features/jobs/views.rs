@@ -64,8 +64,7 @@ numbered! {
         /// The task that its hook has submitted last.
         11 => pub hook_task: Option<TaskId>,
         /// The task of its first unfinished member. An attempt that waits for the job reports this task, so that
-        /// deadlocks can be found (D23 in `docs/internals/rules.md`). In a page of members, earlier members do not
-        /// count.
+        /// deadlocks can be found. In a page of members, earlier members do not count.
         12 => pub first_unfinished: Option<TaskId>,
         /// The task whose children its members are, if a step owns it. It is removed with that task.
         13 => pub owner: Option<TaskId>,

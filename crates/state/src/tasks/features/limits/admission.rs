@@ -44,8 +44,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Refuses an operation that defines a task with a limit that is not set (D63 in `docs/internals/rules.md`). A task
-    /// with a misspelled limit would run without any.
+    /// Refuses an operation that defines a task with a limit that is not set. A task with a misspelled limit would run
+    /// without any.
     pub(crate) fn check_named_limits(&self, operation: &Operation) -> Result<(), Refused> {
         // A repeated submission returns its tasks, even if their limit has been removed since.
         let is_repeated = || operation.submission().is_some_and(|it| !it.tasks.iter().any(|spec| self.is_fresh(spec)));

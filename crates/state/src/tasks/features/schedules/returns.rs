@@ -1,5 +1,4 @@
-//! Moves a schedule back after a wrong clock has moved it into the future. This is called a *return* (D51 in
-//! `docs/internals/rules.md`).
+//! Moves a schedule back after a wrong clock has moved it into the future. This is called a *return*.
 //!
 //! Suppose that a leader's clock is a year ahead, so an hourly schedule stores a next tick in the next year. After the
 //! clock is corrected, the schedule must not wait for a year. It returns to the first tick after the corrected time.

@@ -8,8 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook (N1 in
-//!   `docs/internals/rules.md`).
+//! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook.
 //! * Only the option `schedule` makes a task a run. An idempotency key does not, because a submitter may choose any
 //!   key.
 
@@ -40,9 +39,9 @@ numbered! {
         /// The last task of the hook that failed or was lost. It is cleared when a later task of the hook is done, or
         /// the hook changes.
         6 => pub failed_hook: Option<TaskId>,
-        /// The number of failures for which the hook was not submitted (N4).
+        /// The number of failures for which the hook was not submitted.
         7 => pub skipped_hooks: u64,
-        /// The last run for which no suitable worker existed when the schedule's next tick was due (N7).
+        /// The last run for which no suitable worker existed when the schedule's next tick was due.
         8 => pub unserved: Option<TaskId>,
     }
 }
@@ -156,7 +155,7 @@ impl State {
     ) {
         let Some(hook) = &record.schedule.on_failure else { return };
         // A hook may exceed the quota, up to twice its size (`with_results`). Without any limit, a long queue of small
-        // runs could turn into hooks of many times the quota (N4).
+        // runs could turn into hooks of many times the quota.
         let bytes_max = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };
         let last_hook_stage = record.runs.last_hook.and_then(|task| self.tasks.stage(task));
         if self.tasks.bytes() > bytes_max && last_hook_stage.is_some_and(|stage| !stage.is_final()) {

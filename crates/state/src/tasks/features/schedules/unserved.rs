@@ -1,4 +1,4 @@
-//! Reports the runs of schedules that no worker can execute (N7 in `docs/internals/rules.md`).
+//! Reports the runs of schedules that no worker can execute.
 //!
 //! Suppose that the only worker for a nightly task was removed. The run stays pending and never fails, so its failure
 //! hook would stay silent. Therefore the hook is submitted if the run still has no worker at the next scheduled time.

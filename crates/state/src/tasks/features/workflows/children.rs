@@ -1,4 +1,4 @@
-//! Children: the tasks that a step submits and waits for (W6 in `docs/internals/rules.md`).
+//! Children: the tasks that a step submits and waits for.
 //!
 //! For example, a step `pack` may submit one child for each item of an order. These children are the members of a job
 //! that the step owns, and the step ends when all of them have finished.
@@ -47,10 +47,9 @@ impl Tasks {
         let parent = self.records[&target.task].record();
         let shared_name = format!("{}/{}", parent.spec().kind, target.name);
         let job_name = format!("{shared_name}/{}", target.task);
-        // The master serves tenants in turn, so a thousand children with a tenant of their own cannot block other work
-        // (J11). If the parent has no tenant and there are several children, they get the tenant `KIND/STEP`. It leaves
-        // out the parent's id, so that the children of many such parents queue together, and earlier parents finish
-        // first.
+        // The master serves tenants in turn, so a thousand children with a tenant of their own cannot block other work.
+        // If the parent has no tenant and there are several children, they get the tenant `KIND/STEP`. It leaves out
+        // the parent's id, so that the children of many such parents queue together, and earlier parents finish first.
         let tenant = parent.tenant().or((part.total > 1).then(|| cut(&shared_name, MAX_KIND))).map(str::to_owned);
         let inherited =
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
@@ -156,7 +155,7 @@ impl Tasks {
     }
 
     /// Returns the parent of a task that has ended. Its job usually names the parent. But a child whose undo task has
-    /// failed can outlast its job, and its own record is then used (W27).
+    /// failed can outlast its job, and its own record is then used.
     pub(in crate::tasks) fn parent_of_dead(&self, id: TaskId) -> Option<TaskId> {
         self.jobs
             .parent_of(id)

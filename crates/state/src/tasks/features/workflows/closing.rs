@@ -5,7 +5,7 @@
 //! then **closing**: it waits until the child has stopped, and then runs its undo tasks in reverse order.
 //!
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
-//! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
+//! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key.
 //!
 //! `begin_closing` runs when the task ends. `continue_closing` submits one undo task at a time, and calls `end_closing`
 //! when none is left. After the task's record is removed, `discard_steps` removes the rows in portions.
@@ -129,8 +129,8 @@ impl Tasks {
     fn undo_step(&mut self, id: TaskId, context: &mut Step<'_>) -> bool {
         let Some(StepUndo { step: name, by: definition }) = self.workflows.pop_undo(id) else { return false };
         let mut undo = Arc::unwrap_or_clone(definition);
-        // A failure of the undo task would leave the work of the step in place (W10). So `undoes_step` makes the worker
-        // pause the task if it cannot read the input, and `is_patient` makes the task retry for hours.
+        // A failure of the undo task would leave the work of the step in place. So `undoes_step` makes the worker pause
+        // the task if it cannot read the input, and `is_patient` makes the task retry for hours.
         undo.options.facts.undoes_step = true;
         undo.options.facts.is_patient = self.rules.has_patient_undo_tasks();
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
@@ -162,7 +162,7 @@ impl Tasks {
         self.review_undone(original);
     }
 
-    /// Returns true if a failed undo task, or its replay, may still read the value of a step of this task (W27).
+    /// Returns true if a failed undo task, or its replay, may still read the value of a step of this task.
     pub(in crate::tasks) fn awaits_undo_replay(&self, id: TaskId) -> bool {
         if !self.rules.retains_for_failed_undos() || self.workflows.failed_undos.is_empty() {
             return false;
@@ -172,8 +172,8 @@ impl Tasks {
         failed.any(|undo_task| self.records.contains_key(&undo_task))
     }
 
-    /// Returns the failed undo tasks among the descendants of a failed task (W27). The key is the name of the task's
-    /// step that leads to the descendant. Each entry has the descendant's step that was not undone, and the undo task.
+    /// Returns the failed undo tasks among the descendants of a failed task. The key is the name of the task's step
+    /// that leads to the descendant. Each entry has the descendant's step that was not undone, and the undo task.
     ///
     /// Suppose that a child has charged a card and failed, and that its refund has failed too. A replay of the parent
     /// would charge the card again, so the operator must be told to replay the refund first.

@@ -1,5 +1,4 @@
-//! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children (W17 in
-//! `docs/internals/rules.md`).
+//! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children.
 //!
 //! Suppose that a task waits for the signal `approve` or the timer `end`. A signal that has arrived, or a step that has
 //! ended, is a **candidate** of its source, and the earliest candidate wins. The state machine looks for a winner when

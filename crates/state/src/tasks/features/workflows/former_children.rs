@@ -1,4 +1,4 @@
-//! The children of a step that a replay continues (W9 in `docs/internals/rules.md`).
+//! The children of a step that a replay continues.
 //!
 //! Suppose that a step has submitted 100 children, one of them has failed, and the parent is replayed. The 99 others
 //! should not run again. But the replay may run corrected code that submits different children, so it cannot simply

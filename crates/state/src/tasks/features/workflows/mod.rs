@@ -36,7 +36,7 @@
 //!
 //! * The outcome of a step never changes, and only the live attempt stores one (W1 in `docs/internals/rules.md`).
 //!   The exceptions are `restarts`, `remedies` and `withdrawals`.
-//! * A sleeping task is in no queue of the master, and has no permits (W4).
+//! * A sleeping task is in no queue of the master, and has no permits.
 //! * The record of a closing task stays. The rows of a removed task are removed in batches.
 //! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.
 

@@ -1,5 +1,4 @@
-//! The order in which the steps of a task end (W23 in `docs/internals/rules.md`), and the query for the steps that a
-//! worker lacks.
+//! The order in which the steps of a task end, and the query for the steps that a worker lacks.
 //!
 //! Suppose that a handler runs the steps `north` and `south` concurrently, and `south` ends first. Then `south` gets
 //! the number 1 and `north` the number 2. Workers pass outcomes to a handler in this order, so every attempt sees

@@ -1,5 +1,4 @@
-//! The steps that a replay, or the retry of a job's member, inherits from the task that it repeats (W9 in
-//! `docs/internals/rules.md`).
+//! The steps that a replay, or the retry of a job's member, inherits from the task that it repeats.
 //!
 //! Suppose that an order has charged a card and then failed to ship. Its replay keeps the step `charge`, and runs only
 //! `ship` again.

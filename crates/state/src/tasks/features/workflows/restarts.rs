@@ -1,5 +1,4 @@
-//! Restarts: a task begins a new **round** with the same id and idempotency key, but without its steps (W19 in
-//! `docs/internals/rules.md`).
+//! Restarts: a task begins a new **round** with the same id and idempotency key, but without its steps.
 //!
 //! For example, a subscription may restart after each month's payment, with the next month as its input. So its steps
 //! do not accumulate, however long it runs. Other systems call this continue-as-new.
@@ -86,7 +85,7 @@ impl Tasks {
     ///
     /// A schedule can run its tasks one at a time, and a run that has reached a step then keeps the next run from
     /// starting. The restart removes the steps, so the option `is_begun_run` keeps that fact. Otherwise another run of
-    /// the schedule could start between two rounds (W13).
+    /// the schedule could start between two rounds.
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         // Remove what the old round has stored.
         self.clear_steps(id);

@@ -1,4 +1,4 @@
-//! The runs of a schedule that forbids overlaps (W13 in `docs/internals/rules.md`).
+//! The runs of a schedule that forbids overlaps.
 //!
 //! A *run* is the task that a schedule has submitted for one tick. Suppose that an hourly run sleeps for two hours. It
 //! has no attempt meanwhile, but the next run must not start.

@@ -1,5 +1,4 @@
-//! Queued signals: many signals with one name, which waits consume in order, each exactly once (W18 in
-//! `docs/internals/rules.md`).
+//! Queued signals: many signals with one name, which waits consume in order, each exactly once.
 //!
 //! For example, a client may send the signal `item` to a shopping cart three times. The cart's next three waits for
 //! `item` then get one value each. Queued signals are not steps, so an attempt never has to read the queue, and a

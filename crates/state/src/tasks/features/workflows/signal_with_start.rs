@@ -1,5 +1,4 @@
-//! Signal-with-start: one request queues a signal in the unfinished task of a key, or starts that task (W24 in
-//! `docs/internals/rules.md`).
+//! Signal-with-start: one request queues a signal in the unfinished task of a key, or starts that task.
 //!
 //! Suppose that a task with the key `digest-ada` collects events and mails them, and that an event arrives while it
 //! sends the mail. That event must not be lost. So the task has a **template**: the task definition from the last

@@ -1,5 +1,5 @@
-//! The entry point for all operations on the steps of a workflow, and the rules for steps that run code (W1, W2 and W7
-//! in `docs/internals/rules.md`).
+//! The entry point for all operations on the steps of a workflow, and the rules for steps that run code (W1, W7 in
+//! `docs/internals/rules.md`).
 //!
 //! Suppose that a handler runs the step `charge`. Before the step's code runs, the attempt may send the action `Undo`,
 //! which records the task that would refund the charge. Afterwards it sends `Store` with the value, or `Fail` with the
@@ -320,7 +320,7 @@ impl Tasks {
         target.check_room(undo::weight(by) as usize)
     }
 
-    /// Records that the live attempt has changed a step. Progress gives the task all its retries again (W2).
+    /// Records that the live attempt has changed a step. Progress gives the task all its retries again.
     ///
     /// The task is also detached from the session of its submitter, because it may wait for a year.
     pub(super) fn note_step_change(&mut self, id: TaskId, is_progress: bool) {

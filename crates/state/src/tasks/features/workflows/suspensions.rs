@@ -1,5 +1,4 @@
-//! Suspensions: an attempt ends, and its task sleeps, pauses or restarts (W4, W10 and W16 in
-//! `docs/internals/rules.md`).
+//! Suspensions: an attempt ends, and its task sleeps, pauses or restarts.
 //!
 //! Suppose that a handler waits for a signal. The attempt first stores the wait, then stops the handler, and then
 //! reports the names of its waits. The signal may arrive at any time in between. So the state checks the steps again
@@ -19,6 +18,9 @@
 //!
 //! A parameter called `step` is the context in which the command is applied, whereas `name` and `pause.step` name steps
 //! of the workflow.
+//!
+//! No suspension uses a retry, and a pause undoes no step. The deadline of a sleeping task still applies. A task that
+//! runs at most once cannot wait, so its suspension is a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,8 +122,8 @@ impl Tasks {
         now
     }
 
-    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). With `is_halted`, the
-    /// task stays paused until a client resumes it. Returns the earliest time of the next attempt.
+    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out. With `is_halted`, the task
+    /// stays paused until a client resumes it. Returns the earliest time of the next attempt.
     fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, is_halted: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
         // If the task pauses because it cannot read the value of a signal, the timeout of the wait for that signal
@@ -155,7 +157,7 @@ impl Tasks {
 
     /// Returns the time until the next attempt of a paused task, which is normally `STEP_PAUSE`. For a task outside of
     /// workflows, it starts at one second and doubles up to that value, because such a task usually only waits for the
-    /// next worker of a rolling deployment (W10).
+    /// next worker of a rolling deployment.
     fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
         let record = self.records[&attempt.task].record();
         let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();

@@ -1,4 +1,4 @@
-//! The tries of a step that has its own retries (W20 in `docs/internals/rules.md`).
+//! The tries of a step that has its own retries.
 //!
 //! Suppose that a step fails to send a mail, and should try again in a minute. The step then **rests**: it has a timer
 //! like a sleep, but the end of that timer stores no outcome, and only allows the next try. So the step needs only one

@@ -1,4 +1,4 @@
-//! Signals that a task has not received when it finishes (W25 in `docs/internals/rules.md`).
+//! Signals that a task has not received when it finishes.
 //!
 //! For example, a client may add an item to a cart that is already checking out. The client was told that the signal
 //! was accepted, but the task will never read it. So the cluster reports such tasks to operators as a problem.

@@ -1,4 +1,4 @@
-//! Sleeps and signals, and the timers that end them (W3 and W5 in `docs/internals/rules.md`).
+//! Sleeps and signals, and the timers that end them.
 //!
 //! Suppose that a workflow waits up to a day for the signal `approved`. Its attempt calls `begin_wait`, which stores
 //! the wait as a step with that name and a timer. The wait then ends in one of three ways:
@@ -17,6 +17,9 @@
 //! In this file, `target` names the step of the workflow, and `stored` is its record together with `until`, the cluster
 //! time or wall-clock date at which it times out. The parameter `step` is not a step of the workflow: it is the context
 //! of the command that is being applied, with its time.
+//!
+//! The first request for a wait fixes its end, and the wait ends only once. Repeating a plain signal changes nothing. A
+//! different value is refused, and so is a first value after the timeout or after the task has finished.
 
 use std::sync::Arc;
 
@@ -135,7 +138,7 @@ impl Tasks {
                 // Refuse a second, different value.
                 require(!matches!(known, Some(StepOutcome::Value(_))), RefusalCode::SIGNAL_DIFFERS, 0)?;
                 // Refuse a signal after the timeout. The time is checked, too, because a wait that the handler has
-                // stopped awaiting has no timer that would end it (W26).
+                // stopped awaiting has no timer that would end it.
                 let end = stored.until.and_then(|until| self.plans.cluster_time(until));
                 require(known.is_none() && end.is_none_or(|end| step.time < end), RefusalCode::SIGNAL_LATE, 0)?;
             }
@@ -219,7 +222,7 @@ impl Tasks {
                 let ends_when_due = self.rules.ends_sleeps_when_due();
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {
                     // A race compares the ends of sleeps. So a sleep ends at its due time, and not at the time of this
-                    // entry, which may be delayed (W17).
+                    // entry, which may be delayed.
                     let sleep_began = record.began.filter(|_| ends_when_due && record.kind == StepKind::Sleep);
                     let ended_at = sleep_began.map_or(step.time, |began| due.max(began));
                     record.end(StepOutcome::Elapsed, ended_at);

@@ -1,4 +1,4 @@
-//! The races between branches of a handler, which keep their winners (W28 in `docs/internals/rules.md`).
+//! The races between branches of a handler, which keep their winners.
 //!
 //! Suppose that the step `quote` beats the sleep `limit`, and the handler drops that sleep. Only the worker sees this
 //! decision. It stores the names of the **losers** in the step of the winner, so that a later attempt can keep the

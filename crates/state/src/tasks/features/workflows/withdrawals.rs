@@ -1,5 +1,4 @@
-//! Withdrawals: a wait that the code has cancelled, or that a deployment has removed, returns its signal (W26 in
-//! `docs/internals/rules.md`).
+//! Withdrawals: a wait that the code has cancelled, or that a deployment has removed, returns its signal.
 //!
 //! Suppose that a handler waits for the signal `item` in one branch, and then cancels that branch. A wait takes a
 //! signal as soon as it arrives, and only the worker knows that no code awaits it any more. So the worker **withdraws**

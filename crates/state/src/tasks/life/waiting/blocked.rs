@@ -1,4 +1,4 @@
-//! The list of *blocked* tasks that the state gives to the master (M5 in `docs/internals/rules.md`).
+//! The list of *blocked* tasks that the state gives to the master.
 //!
 //! A task under a limit takes a permit before it waits for a worker. Suppose that no worker can run it, because the
 //! memory that it needs is held by tasks that wait for their children. The task then returns its permit, so that other

@@ -1,4 +1,4 @@
-//! The waiting tasks that must not be prefetched (D44 in `docs/internals/rules.md`).
+//! The waiting tasks that must not be prefetched.
 
 use std::sync::Arc;
 

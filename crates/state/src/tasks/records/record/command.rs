@@ -1,5 +1,5 @@
 //! Extracts the command line from the JSON input of a command's task. The other fields of the input may hold secrets,
-//! so only the command line is kept after the task is done (D53 in `docs/internals/rules.md`).
+//! so only the command line is kept after the task is done.
 //!
 //! The state stores the result, so it must be the same in all releases for any input. That is why this module uses no
 //! JSON library.

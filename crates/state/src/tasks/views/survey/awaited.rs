@@ -1,5 +1,5 @@
 //! Finds the tasks that a waiting attempt depends on, although they are not its children. They get a depth below the
-//! attempt, so that they can use the slot that it lends while it waits (D41 in `docs/internals/rules.md`).
+//! attempt, so that they can use the slot that it lends while it waits.
 //!
 //! This only saves time. If the search misses a task, that task still starts later, when the waiting parents begin to
 //! lend their slots to any task.

@@ -16,8 +16,8 @@
 //!
 //! # Invariants
 //!
-//! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a queue changes
-//!   (D23 in `docs/internals/rules.md`). A vertex that was not visited counts as one that can make progress.
+//! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a queue changes.
+//!   A vertex that was not visited counts as one that can make progress.
 //! * If the tasks of a prefix are stuck only behind the cycles of other prefixes, the answer names one of its own
 //!   tasks, and nothing about the others.
 //! * One search follows a limited number of edges. It says if it has left something out.

@@ -1,4 +1,4 @@
-//! The permissions that hooks have and need, also when work runs again (N5, N8).
+//! The permissions that hooks have and need, also when work runs again.
 
 use std::assert_matches;
 

@@ -1,4 +1,4 @@
-//! The links from tasks to their successors, and the keys that follow them (D45).
+//! The links from tasks to their successors, and the keys that follow them.
 
 use super::*;
 

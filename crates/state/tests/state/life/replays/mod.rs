@@ -1,4 +1,4 @@
-//! Tests of work that runs again (D45), and of the dead tasks that are retained for it (D46).
+//! Tests of work that runs again, and of the dead tasks that are retained for it.
 
 mod hooks;
 mod lineages;

@@ -1,4 +1,4 @@
-//! The records that outlast their retention period (D46).
+//! The records that outlast their retention period.
 
 use super::*;
 use tenure_state::bounds::Quota;

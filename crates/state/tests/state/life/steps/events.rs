@@ -1,4 +1,4 @@
-//! The edges of races and of the queue of signals (W16 to W18).
+//! The edges of races and of the queue of signals.
 
 use super::*;
 use tenure_state::bounds::{KEPT_SIGNAL_IDS, MAX_QUEUED_SIGNALS, MAX_SOURCES, MAX_STEP_VALUE, MAX_STEP_VALUES};

@@ -1,4 +1,4 @@
-//! The edges of the children that a replay continues (W9).
+//! The edges of the children that a replay continues.
 
 use std::assert_matches;
 

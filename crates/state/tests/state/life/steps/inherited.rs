@@ -1,4 +1,4 @@
-//! The workflows of a restored cluster (W15).
+//! The workflows of a restored cluster.
 
 use super::*;
 

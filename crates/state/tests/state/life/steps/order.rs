@@ -1,4 +1,4 @@
-//! Tests of the query for the steps that a worker lacks (W23).
+//! Tests of the query for the steps that a worker lacks.
 
 use tenure_state::{NewSteps, StepCursor};
 

@@ -1,4 +1,4 @@
-//! The steps that replays and the retries of jobs take over (W9).
+//! The steps that replays and the retries of jobs take over.
 
 use super::*;
 use tenure_state::bounds::MIN_KEEP;

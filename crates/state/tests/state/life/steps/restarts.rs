@@ -1,4 +1,4 @@
-//! The edges of restarts, and the pauses that take the place of failures (W10, W19, W22).
+//! The edges of restarts, and the pauses that take the place of failures.
 
 use std::assert_matches;
 

@@ -1,4 +1,4 @@
-//! The runs of a schedule that keep its key between their attempts (W13).
+//! The runs of a schedule that keep its key between their attempts.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of signals that start tasks, beside plain submissions with the same key (W24).
+//! Tests of signals that start tasks, beside plain submissions with the same key.
 
 use std::assert_matches;
 

@@ -1,4 +1,4 @@
-//! The losers that a step keeps of its race (W28).
+//! The losers that a step keeps of its race.
 
 use tenure_state::bounds::MAX_LOSERS;
 use tenure_state::{NewSteps, StepCursor};

@@ -1,4 +1,4 @@
-//! The edges of withdrawn waits (W26).
+//! The edges of withdrawn waits.
 
 use std::assert_matches;
 

@@ -10,8 +10,8 @@
 //!
 //! * `Plain`: an ordinary task.
 //! * `Begun`: the run of a schedule that has begun its steps. It reserves the key at this rank, so that the next run
-//!   does not start while it sleeps (W13 in `docs/internals/rules.md`).
-//! * `Undoing`: an undo task. A closing task reserves the key at this rank (W11).
+//!   does not start while it sleeps.
+//! * `Undoing`: an undo task. A closing task reserves the key at this rank.
 //!
 //! Higher ranks sort first, so a task that a reservation excludes never blocks a task that the reservation allows.
 //!

@@ -1,5 +1,4 @@
-//! Reservations: a limit reserves one permit for the oldest task that has missed its chance to start (M15 in
-//! `docs/internals/rules.md`).
+//! Reservations: a limit reserves one permit for the oldest task that has missed its chance to start.
 //!
 //! Suppose that a task needs a GPU worker and a permit of the limit `api`. Whenever a permit is free, the worker is
 //! busy, and whenever the worker is free, other tasks have all permits. The task would starve. So it *reserves* its

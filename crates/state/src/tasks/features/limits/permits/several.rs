@@ -1,5 +1,4 @@
-//! Tasks with several limits: a task that waits for one limit does not block the queues of its other limits (M15 in
-//! `docs/internals/rules.md`).
+//! Tasks with several limits: a task that waits for one limit does not block the queues of its other limits.
 //!
 //! Each limit has a queue, in which tasks wait for its permits. Suppose that a task names the limits `database` and
 //! `api`. It is first in the queue of `database`, which has free permits, but `api` has none. The task is *stalled*,

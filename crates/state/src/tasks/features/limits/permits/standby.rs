@@ -1,5 +1,4 @@
-//! Standby: a task that has its permits but finds no worker leaves them to other tasks (M15 in
-//! `docs/internals/rules.md`).
+//! Standby: a task that has its permits but finds no worker leaves them to other tasks.
 //!
 //! A task that names limits first waits in the queue of each limit. It is then *admitted*:
 //! it has its permits, and waits for a worker. Suppose that an admitted GPU task has the only permit of the limit

@@ -1,4 +1,4 @@
-//! Remedies: the ways in which a client ends the pause of a task (W22 in `docs/internals/rules.md`).
+//! Remedies: the ways in which a client ends the pause of a task.
 //!
 //! Suppose that a task is paused because new code cannot read the stored value of a step. With `tenure task resume`, an
 //! operator can replace that value, run the step again, change the input, restart the task or give it a result.

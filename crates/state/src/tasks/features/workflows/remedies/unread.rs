@@ -1,4 +1,4 @@
-//! Signals that a handler cannot read (W21 in `docs/internals/rules.md`).
+//! Signals that a handler cannot read.
 //!
 //! Suppose that a handler waits for a signal with a number, and a client sends a string. The *wait*, which is the step
 //! that receives the signal, stores the string as its outcome. The handler cannot decode it, so the task pauses, and
