@@ -54,6 +54,8 @@ class AsyncClient:
 
     It provides the methods of :class:`tenure.Client` as coroutines that do not block the event loop. To get the result
     of a :class:`tenure.Task`, ``await`` the task. Its blocking methods warn if they are called in an event loop.
+
+    The client's timeout includes the wait behind other requests, except while the cluster is answering those.
     """
 
     def __init__(self, client: Client | None = None) -> None:

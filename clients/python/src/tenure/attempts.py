@@ -400,6 +400,9 @@ def current() -> Attempt:
 
     Outside an attempt, this returns a placeholder whose fencing token is 0. Inside a worker, the placeholder rejects
     effects and has no idempotency key.
+
+    A thread belongs to the attempt that started it, and a call in a thread pool to the attempt that submitted it. A
+    daemon thread belongs to no attempt, and neither does one that an import or ``on_process_start`` has started.
     """
     attempt = CURRENT.get(None)
     # If the attempt has started this thread, the thread may outlive it. Note in `users` that the thread uses the

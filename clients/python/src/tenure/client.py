@@ -65,6 +65,10 @@ class Client:
 
     Without arguments, it finds the cluster as the command line does: through ``TENURE_NODES``, the context selected
     with ``tenure context``, or ``tenure dev`` on this machine. If a node dies, requests fail over to another node.
+
+    A request keeps trying for ``timeout`` seconds, and then raises :class:`Unavailable`. That does not limit a wait,
+    such as for a result. A client that has found ``tenure dev`` finds it again after a restart. If that cluster is then
+    empty, the old handles and locks stop working, and a stored task id refers to the new cluster.
     """
 
     def __init__(

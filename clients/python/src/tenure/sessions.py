@@ -256,6 +256,9 @@ class Guard:
     Entering the guard again after its release acquires the primitive again, with the same options and a new fencing
     token. Threads that share the guard of an exclusive lock or a leadership take turns, each waiting for as long as
     the option ``wait`` allows. Any other entry into a guard that is in use raises :class:`RuntimeError`.
+
+    A guard that is never released is held until its client is closed. A forked child process never holds its parent's
+    lock: entering the guard there acquires the lock for the child.
     """
 
     #: True for a leadership or a membership, which is normally held until it is lost. A loss that the guard has already

@@ -308,6 +308,8 @@ def task(
     With ``retry_on``, only the listed exceptions and :class:`tenure.Retry` cause a retry. The exceptions in
     ``pause_on`` pause the task, which uses no retry and undoes nothing. ``at_most_once`` and ``limits`` hold however
     the task is submitted. The other options are defaults for the options of :meth:`tenure.Client.submit`.
+
+    A closure's variables and the object of a bound method are not sent, so give each such task its own ``name``.
     """
 
     def mark(function: Callable[P, R]) -> TaskFunction[P, R]:

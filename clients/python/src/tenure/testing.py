@@ -150,6 +150,9 @@ def immediate() -> Iterator[None]:
 
     They return when the task has finished. Its handle has the status and the result, and an error of the task is logged
     instead of being raised. Options that need a cluster, such as ``key``, ``start`` and ``timeout``, have no effect.
+
+    Every task has the id ``t0``, and the methods of a client still need a cluster. Unlike on a worker, the task sees
+    the context variables of its caller, such as Flask's request, and the hooks of ``around_attempt`` do not run.
     """
     # A runner runs tasks in this process. A Django project may bring its own.
     with using_runner(Project.current.runner() or LocalRunner()):

@@ -15,6 +15,112 @@
 //! *patch* is a step that only records which version of the workflow's code the task follows after a deployment.
 //!
 //! The file has the endpoints, the responses, the bodies of the requests, and last the conversions from the state.
+//!
+//! # Rules for a worker
+//!
+//! In each attempt, do the following:
+//!
+//! 1. If the attempt has `has_steps` set, read all pages of `GET /v1/tasks/{id}/steps`.
+//! 2. When the handler reaches a step, look it up. If the stored step has `is_reached` set and is not `pending`, use
+//!    its stored `output` or `error`.
+//! 3. Otherwise, send the appropriate request from the list below, and retry it until you get a response. Continue with
+//!    the `step` in the response, not with your own value, because the cluster keeps the first outcome that was stored.
+//! 4. If a wait is still `pending`, or a step has `is_resting` set (it is in its retry delay), stop the handler. Finish
+//!    and store any steps that are running concurrently. Then send `suspend` with the step's `name`, and list the names
+//!    of any other waits in `also`.
+//!
+//! The requests are `POST /v1/tasks/{id}/steps/…`:
+//!
+//! * `undo`: record the step's undo task, before the step's code runs.
+//! * `store`: store a value or a permanent error; report other errors to `fail`.
+//! * `retry`: count a failed try of a step that has its own retries.
+//! * `wait`: sleep, wait for a signal, or decide a race with `of`.
+//! * `withdraw`: give up a wait for a signal that the handler has cancelled or has not reached.
+//! * `win`: record the losers of a race between branches in the step that has won.
+//! * `children`: submit child tasks and wait for them.
+//! * `blame`: name a step that a replay should run again; send this before the code of each new step without an undo
+//!   task runs, and, before failing, for each stored error after which the handler began no new step.
+//!
+//! These rules apply:
+//!
+//! * Do not start a step while your lease is expired.
+//! * A step's code may run twice, so give it an idempotency key. The key consists of `step_key`, a slash, and the
+//!   step's name with `%` and `/` percent-encoded. For the step `pay/eu`, append `/pay%2Feu` to `step_key`.
+//! * A stored step's field `written` lists the hashes of the keys that its effects have put or deleted. Discard any
+//!   effects on those keys that the handler added before the step, because they would overwrite the step's later
+//!   change.
+//! * Read the outcomes of child tasks from `children.only` or `children.tasks`. If both are absent, read the results of
+//!   the job named in `children.job`. Add the parameter `inputs` to that query, and pass `children.job_id` as `id`. If
+//!   a command's result contains `cut`, it was truncated: fetch the output from `/v1/tasks/{id}/stdout` and `/stderr`.
+//! * Match child tasks by `kind` and `input`, not by position, because a handler may reorder its inputs. If `submitted`
+//!   is less than `total`, submit the remaining inputs. On any other mismatch, pause the task.
+//! * In a replay, a step with `former_children` continues the children of the replayed task. The cluster compares each
+//!   new child with the former child of the same number, byte by byte. If your inputs can change their order or their
+//!   encoding, read that job with `inputs`, and submit each matching child at its former number and with its stored
+//!   input. Pause the task after a 409 `conflict`, which means that a child with finished work was left out. The
+//!   cluster checks each request separately, so the children of earlier requests run all the same.
+//! * If a stored race is still `pending` and your code lists other names than its `of`, send `wait` again with the new
+//!   names.
+//! * Pause the task if the handler has not reached a stored step with `is_required`, before it begins a new step
+//!   without `is_patch`, completes or restarts. The `losers` of a race do not count. If the handler fails in that
+//!   state, send `fail` with `pause_if_final`.
+//! * A wait that the handler may skip could swallow a signal. So before you begin a new step, and before you complete,
+//!   suspend or restart the task, send `withdraw` for each unreached step with `is_unreceived`, unless a required step
+//!   is unreached.
+//! * Send the `wait` requests for one signal name one after the other, because the wait that arrives first gets the
+//!   first signal.
+//! * If a step's value only chooses a version of the code, store it with `is_patch`, so that a replay keeps it together
+//!   with the later steps. Choose the old version if the handler has not reached a stored step that has `is_reached`,
+//!   is `pending`, or is a signal whose `attempt` is not 0. Ignore other patches, and a step that has
+//!   `after_failure_of`, once the step that it names has returned a success to the handler.
+//! * The attempt of an undo task has the field `undoes`, with the `task` and the `step` whose value you can read.
+//! * To restart the workflow, send `suspend` with `restart`.
+//! * When you are shutting down, or a step in a response has `is_draining` set (an operator is taking your worker out
+//!   of service), send `suspend` for the step that you just stored, so that the task continues on another worker. Do
+//!   not do this if the task is `at_most_once`.
+//!
+//! When a task fails permanently, the undo tasks of its steps run. For errors that an operator or a deployment can
+//! repair, pause the task instead of failing it: send `suspend` with `pause` if you encounter a bug, a rejected step or
+//! an unreadable stored value. Do the same for an unreadable input if the attempt has `has_steps`, `is_child` or
+//! `undoes_step` set. Name a signal in a pause only if the signal's value is unreadable.
+//!
+//! If the cluster rejects a `store` request with a step's value, do not run the step's code again. After a 507 `quota`
+//! error, retry the request. After any other rejection, pause the task with `needs_resume`, so that it stays paused
+//! until an operator resumes it.
+//!
+//! ## Run steps concurrently
+//!
+//! A worker that runs one step at a time can skip this section. If your handlers have parallel branches, the worker
+//! must make every attempt see the branches finish in the same order. The cluster numbers the finished steps of a task
+//! in their field `end_order`, and the rest is up to the worker:
+//!
+//! 1. Return outcomes to the handler one at a time, in ascending `end_order`, and let the handler react to each one
+//!    before you return the next. Do this in the first attempt, too. If a number is missing, wait for your other
+//!    requests or read the steps again.
+//! 2. Start the code of a step only when no stored outcome is waiting to be returned. Otherwise, the loser of a race
+//!    runs again in a later attempt.
+//! 3. Send `suspend` only when every branch is waiting for a step.
+//! 4. If the handler cancels a wait whose step has `can_withdraw`, send `withdraw` with `is_cancelled` before the next
+//!    step. Otherwise, the loser of a race keeps a signal that no code has received.
+//! 5. Make one exception to the first two rules for a step that a deployment has added. If the handler has not reached
+//!    a stored step with a lower `end_order` than the next outcome, first run and return any open step that is not
+//!    stored, or that began after that outcome.
+//! 6. If the handler cancels steps in response to an outcome, send `win` with their names before the next step. In
+//!    later attempts, do not start or return a step that is among the `losers` of another, until that step has won
+//!    again or all its losers have lost again. Pause the task if only waits are left beside such a step, or if the
+//!    handler cancels a step that ended before a stored winner and is not among any `losers`. Otherwise, a deployment
+//!    can change the winner of a race. Also send `win` before you fail the task permanently, if the winner is a step
+//!    that you `blame`. Otherwise, a timer that has lost and then elapsed wins the race in a replay.
+//!
+//! Without these rules, a handler must not depend on the order of its branches, and must decide races with `of`. The
+//! same applies to finished steps that have no `end_order`.
+//!
+//! ## Read only new steps
+//!
+//! To avoid downloading all values each time a task wakes up, cache the steps that have an `end_order`. Read the steps
+//! with `?since=0` at first, and later pass the `cursor` of the previous read as `since`. If the response has
+//! `is_partial` set, it leaves out the steps that you have cached. Otherwise, discard your cache for that task. With
+//! `since`, the response also includes small results of child tasks in `children.tasks`.
 
 use std::time::Duration;
 

@@ -3,6 +3,33 @@
 //! A worker registers at a node, polls that node for attempts, sends heartbeats while they run, and reports each
 //! outcome. It has a secret id, which it uses in these requests, and a public id, which lists show. A *waiting parent*
 //! is a running task that waits for its child tasks; meanwhile it lends its slot and its CPUs to other tasks.
+//!
+//! # Rules for a worker
+//!
+//! `docs/guide/languages/workers.md` has the basic rules. An attempt that is missing from the `held` of a poll ends in
+//! one of three ways:
+//!
+//! * If the node has rejected a report for the attempt, the task fails.
+//! * If you have mentioned the attempt in any earlier request, which proves that you received it, the attempt fails.
+//! * Otherwise, the attempt ends as if the worker had died.
+//!
+//! If an attempt waits for other tasks, also list its `fence` in the poll's fields `waiting` and `parents`, and submit
+//! its child tasks with the header `Tenure-Parent: ID:FENCE`, which gives the waiting task's id and that `fence`. Its
+//! slot is then lent to child tasks, so keep polling even after you have sent `drain` to shut down. Report a long wait
+//! to the `wait` route, so that the cluster can detect deadlocks.
+//!
+//! If you offer `resources` in your registration, set the environment variables in each attempt's `env` for its
+//! program. After a heartbeat's response has told you to `stop` it, such an attempt keeps its resources until you
+//! report it or omit it from a `poll`, so do that only after its program has exited. For the same reason, wait for
+//! abandoned programs to exit before you move to another node or register again.
+//!
+//! A move to another node needs a commit, and a new try needs another one. So first check with a short timeout that the
+//! node responds to `GET /v1/workers?limit=1`. Then give the move the rest of your lease, also in the header
+//! `X-Timeout-Ms`. List each held attempt together with its `gpu_ids`.
+//!
+//! An attempt that has `survive_outage_ms` may keep running for that long after the lease has expired. Stop all other
+//! attempts, and keep trying to resume with only the surviving attempts. If a surviving attempt exceeds its
+//! `timeout_ms`, stop it, and report the failure after you have resumed.
 
 mod outcomes;
 mod polls;

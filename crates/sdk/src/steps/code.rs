@@ -95,6 +95,13 @@ impl TaskCx {
     ///   which they finish, so every attempt sees the same order, and the same winner of a `select!`.
     /// * `select!` drops the steps that have lost, and `try_join!` drops the other steps when one fails. Their code
     ///   stops where it is, and does not run again. Their undo tasks stay recorded.
+    /// * A `select!` that is decided keeps its winner, or the task pauses. A step counts as a loser when it is dropped,
+    ///   so pass the futures by value.
+    /// * Give a wait its own `timeout`. A `tokio::time::timeout` around a wait pauses the task when it expires, or
+    ///   after 30 seconds. So does any other future that stays pending for that long while a branch waits.
+    /// * Put all slow work into steps inside `FuturesUnordered`, `buffered` or a `join_all` of more than 30 futures,
+    ///   while a branch awaits `cx.cancelled()`, and while a step waits for its retry. In these cases, Tenure cannot
+    ///   tell whether a branch is busy outside of steps, and suspends the task after one second.
     /// * Code outside of steps runs again in every attempt, so read clocks and generate random numbers only inside
     ///   steps. [Effects](TaskCx::effects) that are added outside of steps are committed only by the attempt that
     ///   returns the result.

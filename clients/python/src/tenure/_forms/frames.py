@@ -10,6 +10,11 @@ ending. ``DECODERS`` lists the entry points for decoding. Only decoding loads pa
 
 The JSON contains every value, so a short message cannot make the decoder allocate much memory. The exception is a
 range, which is therefore allowed only as an axis, and only up to a maximum length.
+
+The two sides may have different versions, from pandas 1.5 and numpy 1.23 on. An index arrives without its frequency if
+the receiver cannot restore that, or if it has custom holidays. Before pandas 2.3, the dtype ``str`` arrives as
+``object``. Subclasses, sparse columns, ``ArrowDtype``, the dtypes of other packages and the time zones of ``dateutil``
+would not arrive exactly, and raise :class:`TypeError`.
 """
 
 from __future__ import annotations

@@ -118,6 +118,8 @@ class TenureBackend(_Base):
         ``errors`` and ``started_at`` cover roughly the last 15 attempts. After a timeout, a crash or a cancellation,
         the error's class is :class:`tenure.TaskFailed`. Replays and scheduled runs have no Django result. ``args`` and
         ``kwargs`` are empty once the task has succeeded, because the cluster then drops its input.
+
+        The task's queue must still be in ``QUEUES``.
         """
         if configured().is_immediate:
             for result in _IMMEDIATE_RESULTS.copy():

@@ -129,6 +129,8 @@ class StepMethods(StepRunner):
     If you call the task function directly, without a worker, steps run their code, sleeps end immediately, and child
     tasks run in the calling process. Waits for signals time out, unless :func:`tenure.testing.signals` provides the
     signals.
+
+    Sort a set before you run a step for each of its items, because its order differs between attempts.
     """
 
     def with_options(
