@@ -237,6 +237,18 @@ verbs! {
     #[command(subcommand)]
     Session(session::Verb),
     /// Run a command while holding a distributed lock
+    ///
+    /// The exit code is the command's, 6 if the lock is not free, or 75 if it was lost. The command cannot prompt
+    /// for a password on the terminal.
+    ///
+    /// SIGTERM, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH, SIGINT and SIGQUIT are forwarded to the command. Its child
+    /// processes get SIGINT and SIGQUIT too. They get the other signals only if the command is a shell, has no handler
+    /// for the signal, or cannot be inspected because it runs as another user or on macOS.
+    ///
+    /// If the cluster is unavailable when the command exits, the release is retried for one --ttl, but for 3 to 30
+    /// seconds. After that, the lock stays held until its session expires.
+    ///
+    /// With --wait, this command also waits for a cluster that is down at the start, unless --timeout is given.
     Lock(rights::lock::Args),
     /// Join a leader election, and run a command while this client is the leader
     ///

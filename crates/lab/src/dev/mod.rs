@@ -92,6 +92,13 @@ pub struct Args {
     duration: Option<Duration>,
     /// Read faults from stdin, one per line, such as `kill n1` or `partition n1 | n2 n3`, and confirm each with a line
     /// of JSON
+    ///
+    /// With `-o jsonl`, the first line lists the `nodes` with their `http` addresses, and the `ports` of each
+    /// `program`. The orders are `kill`, `shutdown`, `restart`, `pause` and `resume`, each with a node; `partition` and
+    /// `heal`; `recover`, which ends all faults and waits until all nodes are ready; `chaos 30s 7 kill pause`, which
+    /// runs a schedule with this duration, seed and optional faults, and prints an `event` for each step; and `end`,
+    /// which shuts the copies of the command down and fails if one has failed. Each reply has `ok`, `warnings` and,
+    /// after a failure, `error`. The cluster keeps running when stdin ends, so stop it with SIGINT.
     #[arg(long, conflicts_with = "chaos")]
     control: bool,
     #[command(flatten)]

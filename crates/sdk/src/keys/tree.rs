@@ -32,6 +32,18 @@ use crate::error::Error;
 
 /// The keys of the cluster as a tree. Created by [`Client::tree`].
 ///
+/// The znode `/app/x` is the key `app/x`. But a key needs no parent and may have any name, so the two views differ:
+///
+/// * A parent that was never written appears as an empty znode, and disappears with the last key below it.
+/// * A key that is not a valid path, such as `a//b`, is hidden from ZooKeeper clients, who cannot remove its parent.
+/// * A `put` of a key makes an ephemeral, container or TTL znode persistent.
+/// * A znode with children remains as an empty znode when its key is deleted. If it has an ACL, that is rejected.
+/// * The keys of tasks, `tenure/…` and `tenure.…`, are znodes too. The ACL of `/` does not apply to them, and an export
+///   skips them. The znodes of `/zookeeper` hide keys with the same names.
+/// * If a `multi` writes a key several times, a watch of that key reports only the last value.
+/// * A key that was written before the first ZooKeeper client connected starts with version and timestamps at zero.
+/// * A zxid is a revision of the cluster. It does not increase in steps of one, and contains no epoch.
+///
 /// ```no_run
 /// # use tenure::prelude::*;
 /// # async fn example(client: Client) -> Result<(), Error> {

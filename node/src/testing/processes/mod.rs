@@ -49,7 +49,9 @@ use super::chaos::{self, Caller};
 ///
 /// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted, with a warning
 /// if it has exited with a failure. Any other exit fails the test, and so does an abort, an uncaught assertion or an
-/// exit that follows a panic, even during a fault.
+/// exit that follows a panic, even during a fault. A fault explains an exit if it freezes the copy, disturbs its
+/// proxies or leaves it without a quorum, and for six seconds afterwards, or 30 with `Profile::WAN`. Panics and
+/// assertions are recognised in the log, by the standard messages of Rust, Go, Python, Java and Node.js.
 ///
 /// A test that fails shows the faults in their order, and the directory with the logs. The logs stay under
 /// `target/tmp` until the test runs again. After a panic, the data directories stay, too.
