@@ -1,4 +1,4 @@
-//! `docs/reference/http-types.md`, from the schemas of `openapi.json`.
+//! `docs/reference/http-types.md`, from the schemas of `openapi.json` that people look up.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,9 +11,13 @@ use super::markdown::{Markdown, code, inline, joined};
 #[test]
 fn the_page_matches_the_code() {
     let mut page = Markdown::default();
-    for (name, schema) in entries(&DOCUMENT["components"]["schemas"]) {
-        page.heading(2, name);
-        if schema.get("enum").is_some() { add_enum(&mut page, schema) } else { add_object(&mut page, schema) }
+    for (title, names) in SUBJECTS {
+        page.heading(2, title);
+        for name in names.split(' ') {
+            let schema = DOCUMENT["components"]["schemas"].get(name).unwrap_or_else(|| panic!("{name} is no type"));
+            page.heading(3, name);
+            if schema.get("enum").is_some() { add_enum(&mut page, schema) } else { add_object(&mut page, schema) }
+        }
     }
     check(PAGE, &[("types", page.finish())]);
 }
@@ -44,10 +48,11 @@ fn add_object(page: &mut Markdown, schema: &Value) {
     page.table(["field", "type", "meaning"], fields.into_iter().map(row));
 }
 
-/// Returns a type in words. A named type is a link to its section in `page`.
+/// Returns a type in words. A named type that has a section in `page` is a link to it.
 pub(super) fn type_name(schema: &Value, page: &str) -> String {
     if let Some((_, name)) = text(&schema["$ref"]).rsplit_once('/') {
-        return format!("[`{name}`]({page}#{})", name.to_lowercase());
+        let has_section = SUBJECTS.iter().any(|(_, names)| names.split(' ').any(|one| one == name));
+        return if has_section { format!("[`{name}`]({page}#{})", name.to_lowercase()) } else { code(name) };
     }
     if let Some(choices) = schema.get("anyOf").or(schema.get("oneOf")) {
         return joined(items(choices).map(|choice| type_name(choice, page)), " or ");
@@ -90,6 +95,19 @@ pub(super) fn text(value: &Value) -> &str {
 }
 
 pub(super) const PAGE: &str = "http-types.md";
+
+/// The sections, each with its types. A title must not have the anchor of a type, as "Keys" would.
+const SUBJECTS: [(&str, &str); 9] = [
+    ("Errors and bytes", "Problem Encoding"),
+    ("Keys and watches", "Key Keys WrittenKey Deletion KeyChanges KeyChange"),
+    ("Transactions", "Transaction TransactionCondition TransactionStep TransactionAnswer StepResult"),
+    ("Opening a session", "NewSession OpenedSession"),
+    ("Locks and other primitives", "NewClaim Claim ClaimState Right Holder Waiter"),
+    ("Submitting and reading tasks", "NewTask Delivery Jitter Hook RecordedTask Task TaskState FailureCause"),
+    ("Registering a worker", "NewWorker RegisteredWorker WorkerHeartbeat WorkerOrders HeldAttempt"),
+    ("Running tasks", "PollTasks PolledTasks PolledTask PreviousAttempt CompleteAttempt FailAttempt"),
+    ("Problems of a cluster", "ProblemCode"),
+];
 
 pub(super) static DOCUMENT: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(tenure_api::openapi::TEXT).expect("it is JSON"));
