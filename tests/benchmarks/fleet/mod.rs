@@ -1,6 +1,15 @@
 //! Benchmark of large clusters: three voters and many worker nodes, with a secret and the profile `lan`.
 //!
-//! `docs/reference/performance-fleet.md` defines the figures.
+//! The nodes start, a burst of tasks runs, the master is killed, and then a third of the workers are frozen while
+//! another third are killed. `docs/reference/performance.md` has the results.
+//!
+//! * The `.time` of a fault lasts until a write has been acknowledged and all tasks are on healthy nodes.
+//! * A *false death* is a healthy node that lost its session, or that another node logged as dead.
+//! * A *needless epoch* is any new epoch, except the one that replaces the killed master.
+//! * A *needless run* is an additional attempt of a task whose worker stayed healthy.
+//!
+//! Measure on an idle Linux machine with `kernel.sched_autogroup_enabled`, or the workers may starve the voters. A
+//! network namespace with only loopback (`unshare -rn`) excludes the traffic of other programs.
 //!
 //! # Invariants
 //!
