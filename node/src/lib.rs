@@ -348,68 +348,42 @@ pub mod prelude {
 mod guides {
     #[doc = include_str!("../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../docs/guide/coordination/barrier.md")]
-    struct Barrier;
-    #[doc = include_str!("../../docs/guide/coordination/counter.md")]
-    struct Counter;
-    #[doc = include_str!("../../docs/guide/actors/durable.md")]
-    struct Durable;
-    #[doc = include_str!("../../docs/guide/actors/errors.md")]
-    struct ActorErrors;
-    #[doc = include_str!("../../docs/guide/actors/effects.md")]
-    struct ActorEffects;
-    #[doc = include_str!("../../docs/guide/coordination/election.md")]
-    struct Election;
-    #[doc = include_str!("../../docs/guide/languages/rust.md")]
-    struct Embedding;
+    #[doc = include_str!("../../docs/concepts/actors.md")]
+    struct Actors;
     #[doc = include_str!("../../docs/concepts/fences.md")]
     struct Fences;
-    #[doc = include_str!("../../docs/guide/coordination/group.md")]
-    struct Group;
-    #[doc = include_str!("../../docs/guide/tasks/history.md")]
-    struct History;
-    #[doc = include_str!("../../docs/guide/tasks/inspection.md")]
-    struct Inspection;
-    #[doc = include_str!("../../docs/guide/tasks/jobs-rust-http.md")]
-    struct Jobs;
-    #[doc = include_str!("../../docs/guide/coordination/lock.md")]
-    struct Lock;
-    #[doc = include_str!("../../docs/guide/cluster/members.md")]
-    struct Members;
-    #[doc = include_str!("../../docs/guide/keys/keys.md")]
-    struct Metadata;
-    #[doc = include_str!("../../docs/guide/coordination/once.md")]
-    struct Once;
-    #[doc = include_str!("../../docs/guide/coordination/queue.md")]
-    struct Queue;
-    #[doc = include_str!("../../docs/guide/tasks/retries.md")]
-    struct Retries;
-    #[doc = include_str!("../../docs/guide/coordination/primitives.md")]
-    struct Rights;
-    #[doc = include_str!("../../docs/guide/tasks/schedules.md")]
-    struct Schedules;
-    #[doc = include_str!("../../docs/guide/coordination/semaphore.md")]
-    struct Semaphore;
     #[doc = include_str!("../../docs/concepts/sessions.md")]
     struct Sessions;
-    #[doc = include_str!("../../docs/guide/coordination/shards.md")]
-    struct Shards;
+    #[doc = include_str!("../../docs/guide/actors/durable.md")]
+    struct Durable;
+    #[cfg(feature = "ractor-0-16")]
+    #[doc = include_str!("../../docs/guide/actors/sharded.md")]
+    struct Sharded;
     #[cfg(feature = "ractor-0-16")]
     #[doc = include_str!("../../docs/guide/actors/singletons.md")]
     struct Singletons;
-    #[cfg(feature = "ractor-0-16")]
-    #[doc = include_str!("../../docs/guide/actors/sharded.md")]
-    struct ShardedActors;
-    #[doc = include_str!("../../docs/concepts/actors.md")]
-    struct Choosing;
-    #[doc = include_str!("../../docs/guide/tasks/steps.md")]
-    struct Steps;
-    #[doc = include_str!("../../docs/guide/tasks/effects.md")]
-    struct Effects;
+    #[doc = include_str!("../../docs/guide/coordination/election.md")]
+    struct Election;
+    #[doc = include_str!("../../docs/guide/coordination/group.md")]
+    struct Group;
+    #[doc = include_str!("../../docs/guide/coordination/lock.md")]
+    struct Lock;
+    #[doc = include_str!("../../docs/guide/coordination/primitives.md")]
+    struct Primitives;
+    #[doc = include_str!("../../docs/guide/coordination/shards.md")]
+    struct Shards;
+    #[doc = include_str!("../../docs/guide/keys/keys.md")]
+    struct Keys;
     #[doc = include_str!("../../docs/guide/keys/watches.md")]
     struct Watches;
+    #[doc = include_str!("../../docs/guide/languages/rust.md")]
+    struct Rust;
+    #[doc = include_str!("../../docs/guide/tasks/inspection.md")]
+    struct Inspection;
+    #[doc = include_str!("../../docs/guide/tasks/jobs.md")]
+    struct Jobs;
     #[doc = include_str!("../../docs/guide/testing/test-cluster.md")]
-    struct InProcess;
+    struct TestCluster;
 }
 
 #[cfg(test)]
