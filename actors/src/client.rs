@@ -256,7 +256,10 @@ impl ClientActor {
         }
         if matches!(input, Input::ClusterReplaced) {
             // The new cluster gives the ids of the lost sessions to other clients, so their owners must not end them.
-            self.sessions.validity.retain(|_, validity| matches!(*validity.borrow(), Validity::Until(_)));
+            let is_lost = |validity: &watch::Sender<Validity>| matches!(*validity.borrow(), Validity::Ended(_));
+            for (_, lost) in self.sessions.validity.extract_if(|_, validity| is_lost(validity)) {
+                lost.send_replace(Validity::Ended(SessionLoss::Gone));
+            }
         }
         let Self { waiting, sessions, .. } = self;
         let clock = self.driver.outbound.clock().clone();

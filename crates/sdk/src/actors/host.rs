@@ -542,7 +542,7 @@ impl Hosted {
         if is_durable_kind(&self.kind) {
             // End the session immediately. `end_when_unused` would wait for a turn that blocks its thread, which is
             // unnecessary because the cluster rejects the turns of a former host.
-            host_session.client.backend().end(host_session.session.id());
+            host_session.session.end_in_background();
         }
         why
     }

@@ -301,6 +301,10 @@ impl Session {
 
     /// Ends the session, and waits for the cluster's response even if the session is lost.
     pub(crate) async fn close_and_confirm(self) -> Result<(), Error> {
+        // If the cluster was replaced, the id may belong to another client.
+        if matches!(self.validity(), Validity::Ended(SessionLoss::Gone)) {
+            return Ok(());
+        }
         let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
         let mut closing = PendingClose { session: &self, is_done: false };
         let closed = self.inner.client.write(operation).await;
@@ -309,6 +313,11 @@ impl Session {
             Err(Error::NoSession(_)) => Ok(()),
             closed => Ok(closed?.try_into()?),
         }
+    }
+
+    /// Ends the session without waiting, unless it is already known to have ended or to be ending.
+    pub(crate) fn end_in_background(&self) {
+        self.inner.end_in_background();
     }
 
     /// Returns the validity of the session, measured by its [clock](Self::clock).
@@ -353,7 +362,7 @@ impl SessionInner {
     /// Ends the session, unless it is already known to have ended or to be ending.
     fn end_in_background(&self) {
         let may_exist = matches!(*self.validity.borrow(), Validity::Until(_) | Validity::Ended(SessionLoss::Silence));
-        // The client closes the channel when it begins to end the session, or when the cluster was replaced.
+        // The client closes the channel when it begins to end the session.
         if may_exist && self.validity.has_changed().is_ok() {
             self.client.backend().end(self.id);
         }
@@ -455,5 +464,15 @@ mod tests {
             let _successor = client.shared_session(span).await.unwrap();
             assert_eq!(count(), 3 * ends);
         }
+    }
+
+    #[tokio::test]
+    async fn no_request_names_a_session_that_is_gone() {
+        let validity = watch::Sender::new(Validity::Until(Nanos::NEVER));
+        let deaf = Arc::new(Deaf { validity, is_busy: true, ended: Mutex::default() });
+        let session = Client::new(deaf.clone(), Profile::DEV).session(Duration::from_secs(6)).await.unwrap();
+        deaf.validity.send_replace(Validity::Ended(SessionLoss::Gone));
+        assert_eq!(session.close_and_confirm().await, Ok(()));
+        assert_eq!(*deaf.ended.lock(), []);
     }
 }
