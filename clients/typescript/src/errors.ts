@@ -89,6 +89,12 @@ export function refuseUnknown(rest: object): void {
   if (name !== undefined) throw new TypeError(`\`${name}\` is not an option`);
 }
 
+/** Throws if one of these options is given without a value. `{ revision: found?.revision }` would void a guarantee. */
+export function refuseEmpty<T extends object>(options: T, ...names: (keyof T & string)[]): void {
+  const name = names.find((name) => name in options && options[name] == null);
+  if (name !== undefined) throw new TypeError(`\`${name}\` has no value; give it one, or leave it out`);
+}
+
 /** Hides the tokens and secrets in a string. */
 export function masked(text: string): string {
   return text.replace(/(tenure-(?:token|secret|join|proof)-)(?:[\w-]{32,}|(?=[\w-]*[A-Z])[\w-]{16,})/g, "$1...");

@@ -1,6 +1,6 @@
 // The key-value store.
 
-import { Lost, NotFound, refuseUnknown } from "./errors.ts";
+import { Lost, NotFound, refuseEmpty, refuseUnknown } from "./errors.ts";
 import { WriteIdentity } from "./idempotency.ts";
 import { type Entry, type KeyEvent, type Keys, listPath, valueOf, watch } from "./kv-watch.ts";
 import { pages } from "./pages.ts";
@@ -36,7 +36,8 @@ export class Kv {
 
   /**
    * Sets a key, and returns its new revision. Throws `Conflict` unless the key has the `revision`, or is `absent`, if
-   * one of these is given. The key is removed when its `session` ends, or after `ttlMs`.
+   * one of these is given. A key that does not exist has the revision 0. The key is removed when its `session` ends, or
+   * after `ttlMs`.
    */
   async put(
     key: string,
@@ -45,6 +46,7 @@ export class Kv {
   ): Promise<number> {
     const { revision, absent, session, ttlMs, ...rest } = options;
     refuseUnknown(rest);
+    refuseEmpty(options, "revision", "session");
     const query = new URLSearchParams(session && { session: session.id });
     if (ttlMs !== undefined) query.set("ttl", `${duration(ttlMs)}ms`);
     const headers = { ...ifMatch(revision), ...(absent && { "if-none-match": "*" }) };
@@ -53,8 +55,10 @@ export class Kv {
   }
 
   /** Removes a key. Returns false if it did not exist. */
-  async delete(key: string, { revision, ...rest }: { revision?: number } = {}): Promise<boolean> {
+  async delete(key: string, options: { revision?: number } = {}): Promise<boolean> {
+    const { revision, ...rest } = options;
     refuseUnknown(rest);
+    refuseEmpty(options, "revision");
     const request = { headers: ifMatch(revision), identity: new WriteIdentity() };
     return Boolean(await this.#http.send("DELETE", pathOf(key), request).catch(unlessNotFound));
   }
@@ -102,7 +106,9 @@ export class Kv {
 }
 
 function pathOf(key: string): string {
-  if (typeof key !== "string" || !key) throw new TypeError("a key must be a string that is not empty");
+  if (typeof key !== "string" || key === "" || !key.isWellFormed()) {
+    throw new TypeError("a key must be a well-formed string that is not empty");
+  }
   return `/v1/kv/${encodeURIComponent(key)}`;
 }
 

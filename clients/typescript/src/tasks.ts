@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { current } from "./attempt.ts";
 import { Batcher } from "./batcher.ts";
 import { Ends } from "./ends.ts";
-import { Invalid, refuseUnknown, TaskFailed, TenureError, Unavailable, warn } from "./errors.ts";
+import { Invalid, refuseEmpty, refuseUnknown, TaskFailed, TenureError, Unavailable, warn } from "./errors.ts";
 import { duration } from "./time.ts";
 import type { Transport } from "./transport.ts";
 import { decoded, fromJson, toJson } from "./values.ts";
@@ -97,6 +97,7 @@ export class Tasks {
     const { key, backoffMs, backoffMaxMs, timeoutMs, keepMs, start, deadline, onePer, atMostOnce, ...others } = options;
     const { retries, priority, needs, tenant, limits, headers, ...rest } = others;
     refuseUnknown(rest);
+    refuseEmpty(options, "key", "onePer");
     const ms = (time?: number) => (time === undefined ? undefined : duration(time));
     const task = {
       kind,

@@ -1,7 +1,7 @@
 // The conditions and operations of `client.kv.txn`.
 
 import { Guard } from "./claims.ts";
-import { refuseUnknown } from "./errors.ts";
+import { refuseEmpty, refuseUnknown } from "./errors.ts";
 import type { Holder } from "./primitives.ts";
 import type { Session } from "./session.ts";
 import { duration } from "./time.ts";
@@ -66,6 +66,7 @@ export function put(
 ): Operation {
   const { session, ttlMs, ...rest } = options;
   refuseUnknown(rest);
+  refuseEmpty(options, "session");
   const fields = { ...encoded(value), session: session?.id, ttl_ms: ttlMs === undefined ? undefined : duration(ttlMs) };
   return { operation: { put: key, ...fields }, cluster: session?.cluster };
 }

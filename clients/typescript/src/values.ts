@@ -54,7 +54,8 @@ export function exact(revision: number): number {
 
 /** Returns the input or result of a task as JSON. `undefined` is the empty string. */
 export function toJson(value: unknown): string {
-  const text = JSON.stringify(value, (_, part: unknown) => {
+  const text = JSON.stringify(value, function (this: Record<string, unknown>, field, part: unknown) {
+    if (part === null && this[field] instanceof Date) throw new TypeError("an invalid Date is not a JSON value");
     if (typeof part === "bigint") return rawJSON(String(part));
     if (typeof part === "number" && Number.isFinite(part)) {
       // With an exponent, a large floating-point number is not read back as an integer.

@@ -39,6 +39,26 @@ test("conditions are checked, and mistakes are refused", async () => {
   assert.deepEqual([held, values.get("c"), values.get("d")?.text], [false, undefined, "2"]);
 });
 
+test("an option without a value does not lift its guarantee", async () => {
+  await using client = connect();
+  const empty = (name: string): object => ({ [name]: undefined });
+  await assert.rejects(client.kv.put("count", "1", empty("revision")), /`revision` has no value/);
+  await assert.rejects(client.kv.delete("count", empty("revision")), /`revision` has no value/);
+  await assert.rejects(client.kv.put("count", "1", empty("session")), /`session` has no value/);
+  assert.throws(() => txn.put("count", "1", empty("session")), /`session` has no value/);
+  await assert.rejects(client.submit("charge", 1, empty("key")), /`key` has no value/);
+  await assert.rejects(client.submit("charge", 1, empty("onePer")), /`onePer` has no value/);
+
+  await client.kv.put("count", "1", { revision: 0 });
+  await assert.rejects(client.kv.put("count", "1", { revision: 0 }), Conflict);
+});
+
+test("a key or an input that cannot be sent exactly is refused", async () => {
+  await using client = connect();
+  await assert.rejects(client.kv.put("\ud800", "1"), /well-formed/);
+  await assert.rejects(client.submit("charge", { due: new Date(NaN) }), /invalid Date/);
+});
+
 test("a write whose response is lost takes effect once", async () => {
   let tries = 0;
   using lossy = await proxy(node, (line) => (line.startsWith("PUT") && ++tries === 1 ? "lose response" : "pass"));
