@@ -1,7 +1,7 @@
 //! Mailboxes that hand messages in batches to a node's own actors. They are unrelated to the mailboxes of durable
 //! actors.
 //!
-//! A ractor message costs about 1,400 instructions, as much as a step of a state machine. So senders append their
+//! A ractor message costs about 1,700 instructions, as much as a step of a state machine. So senders append their
 //! messages to a list, and only the first of them *announces* the list with a ractor message, [`Batch`]. Its handler
 //! takes the whole list and returns when it has handled it. Work that a batch needs only once, such as sending the
 //! gathered messages of the links, follows at the end of the batch.
