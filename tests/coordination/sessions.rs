@@ -5,28 +5,29 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use tenure::Lost;
+use tenure::{ClientSettings, Lost, Profile};
 
 use crate::support::{Running, TIMEOUT, TestCluster, command, runtime, tenure};
 
 /// Another process that opens a session and reports when it is lost.
-struct Holder {
-    process: Running,
+pub struct Holder {
+    pub process: Running,
     lines: std::io::Lines<BufReader<ChildStdout>>,
 }
 
 impl Holder {
     fn start(cluster: &TestCluster, label: &str, ttl: Duration) -> Self {
-        Self::start_with(cluster, label, ttl, &[])
+        Self::start_with(cluster, label, ttl, &["env".to_owned()])
     }
 
-    /// Starts a holder with additional environment variables.
-    fn start_with(cluster: &TestCluster, label: &str, ttl: Duration, variables: &[(&str, &str)]) -> Self {
+    /// Starts a holder through a command such as `env` or `ip netns exec`.
+    pub fn start_with(cluster: &TestCluster, label: &str, ttl: Duration, wrapper: &[String]) -> Self {
         let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();
-        let mut child = Command::new(std::env::current_exe().expect("a test knows its program"))
+        let mut child = Command::new(&wrapper[0])
+            .args(&wrapper[1..])
+            .arg(std::env::current_exe().expect("a test knows its program"))
             .args(["--exact", "coordination::sessions::a_process_that_holds_a_session", "--nocapture"])
             .env(HOLD, format!("{label} {} {}", ttl.as_millis(), links.join(",")))
-            .envs(variables.iter().copied())
             .stdout(Stdio::piped())
             .spawn()
             .expect("this program starts again");
@@ -49,7 +50,9 @@ fn a_process_that_holds_a_session() {
     let [label, ttl, links] = wish.split(' ').collect::<Vec<_>>()[..] else { panic!("{wish}") };
     let ttl = Duration::from_millis(ttl.parse().expect("a number"));
     runtime().block_on(async {
-        let client = tenure::Client::connect("test", links.split(',')).await.expect("the addresses make sense");
+        let nodes = links.split(',').map(str::to_owned).collect();
+        let settings = ClientSettings { cluster: "test".into(), nodes, profile: Profile::LAN, insecure: true };
+        let client = tenure::Client::connect_with(settings).await.expect("the addresses are valid");
         let session = client.timeout(TIMEOUT).session(ttl).label(label).await.expect("it is opened");
         println!("\nheld {}", session.id());
         println!("\nlost {}", session.lost().await);
@@ -80,7 +83,8 @@ fn with_the_portable_fallback_a_killed_process_loses_its_session_when_its_time_i
     let cluster = TestCluster::start();
     let ttl = Duration::from_secs(8);
     let begin = Instant::now();
-    let mut holder = Holder::start_with(&cluster, "portable", ttl, &[(tenure_platform::SWITCH, "1")]);
+    let mut holder =
+        Holder::start_with(&cluster, "portable", ttl, &["env".to_owned(), format!("{}=1", tenure_platform::SWITCH)]);
     holder.process.signal(Signal::SIGKILL);
     holder.process.code();
     cluster.until("its session has expired", || cluster.sessions("portable").is_empty());

@@ -4,8 +4,7 @@
 //! The tests need root and the programs `ip` and `nft`. Without them, every test prints that it was skipped. With
 //! `TENURE_NETNS=require` it fails instead, so that no machine skips them by mistake.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -13,12 +12,12 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tenure::diagnostic::Diagnostic;
 use tenure_api::client::Cluster;
-use tenure_api::types::{ClusterProblems, Members, Presence, ProblemCode, Right, Role};
+use tenure_api::types::{ClusterProblems, Members, Presence, ProblemCode, Role};
 use tenure_harness::{Network, Settings};
 
 use crate::command_line::err;
-use crate::coordination::sessions::witnessed;
-use crate::support::{BINARY, Clients, Running, TestCluster, lan, put, sized, skipped, tenure};
+use crate::coordination::sessions::{Holder, witnessed};
+use crate::support::{BINARY, Clients, TestCluster, lan, put, sized, skipped, tenure};
 
 #[test]
 #[ignore = "slow"]
@@ -266,20 +265,12 @@ fn a_master_frozen_and_cut_off_meanwhile_wakes_up_as_a_follower() {
 #[ignore = "slow"]
 fn a_client_beside_its_node_is_missed_at_once_by_whatever_address_it_is_linked() {
     on_a_network(3, |network, cluster| {
-        let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();
-        let [program, args @ ..] = &network.wrapper(0)[..] else { panic!("a program") };
-        let hold = ["hold", "test", &links.join(","), "--lock", "a", "--ttl", "3600000", "--insecure"];
-        let mut holder = Command::new(program);
-        holder.args(args).arg(BINARY).args(hold).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = Running(holder.spawn().expect("`ip` is there"));
-        let mut line = String::new();
-        BufReader::new(holder.0.stdout.take().expect("it is piped")).read_line(&mut line).expect("it speaks");
+        let mut holder = Holder::start_with(cluster, "beside", Duration::from_hours(1), &network.wrapper(0));
         cluster.until("its node watches it, and no other", || witnessed(cluster) == 1);
-        holder.signal(Signal::SIGKILL);
-        holder.code();
-        cluster.until("nobody holds the lock", || {
-            cluster.wait(cluster.client.get::<Right>("/v1/locks/a")).is_ok_and(|lock| lock.holders.is_empty())
-        });
+        assert_eq!(cluster.sessions("beside").len(), 1);
+        holder.process.signal(Signal::SIGKILL);
+        holder.process.code();
+        cluster.until("its session is gone", || cluster.sessions("beside").is_empty());
     });
 }
 
