@@ -18,10 +18,12 @@ export interface ClientOptions extends PlaceOptions {
 /** A client for a cluster. It connects when it is first used, and moves to another node if its node fails. */
 export class Client implements AsyncDisposable {
   readonly #tasks: Tasks;
-  /** The sessions and registrations that have not ended. */
-  readonly #open = new Set<AsyncDisposable>();
   readonly #closing = new AbortController();
   #closed: Promise<void> | undefined;
+  /** @internal The sessions, registrations and workers that have not ended. */
+  readonly open = new Set<AsyncDisposable>();
+  /** @internal Aborts when `close` is called. */
+  readonly closing: AbortSignal = this.#closing.signal;
   /** @internal */
   readonly http: Transport;
   readonly kv: Kv;
@@ -53,7 +55,7 @@ export class Client implements AsyncDisposable {
   }
 
   group(name: string): Group {
-    return new Group(this.#primitive("groups", name), this.#open);
+    return new Group(this.#primitive("groups", name), this.open);
   }
 
   /** Submits a task with a JSON input, and returns when it is stored. Concurrent submissions share a request. */
@@ -69,7 +71,7 @@ export class Client implements AsyncDisposable {
   /** Sends the pending submissions, and ends all sessions, watches, workers and connections of this client. */
   close(): Promise<void> {
     this.#closing.abort(new Lost(CLOSED));
-    const ends = [this.#tasks.batcher.flush(), ...[...this.#open].map((open) => open[Symbol.asyncDispose]())];
+    const ends = [this.#tasks.batcher.flush(), ...[...this.open].map((open) => open[Symbol.asyncDispose]())];
     return (this.#closed ??= Promise.all(ends).then(() => this.http.close()));
   }
 
@@ -84,10 +86,10 @@ export class Client implements AsyncDisposable {
   }
 
   async #openSession(ttlMs: number, label: string, timeoutMs?: number, signal?: AbortSignal): Promise<Session> {
-    const session = await Session.open(this.http, ttlMs, label, timeoutMs, either(this.#closing.signal, signal));
-    if (this.#closing.signal.aborted) void session.close();
-    this.#open.add(session);
-    void session.ended.then(() => this.#open.delete(session));
+    const session = await Session.open(this.http, ttlMs, label, timeoutMs, either(this.closing, signal));
+    if (this.closing.aborted) void session.close();
+    this.open.add(session);
+    void session.ended.then(() => this.open.delete(session));
     return session;
   }
 }

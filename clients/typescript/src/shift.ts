@@ -4,6 +4,7 @@
 // An attempt is held from its arrival until a node has responded to its report. The node ends any attempt that a poll
 // does not list as held, so only one poll is in flight.
 
+import { addAbortListener } from "node:events";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Attempt } from "./attempt.ts";
 import { Batcher } from "./batcher.ts";
@@ -37,16 +38,18 @@ export class Shift {
     this.#slots = slots;
   }
 
-  /** Runs attempts until the drain is complete or the lease has ended, and then waits for their handlers. */
-  async serve(): Promise<void> {
+  /** Runs attempts until the drain, the lease or the client has ended, and then waits for their handlers. */
+  async serve(closing: AbortSignal): Promise<void> {
     const { lease } = this.#link;
+    using _listener = addAbortListener(closing, () => lease.end(closing.reason));
     lease.signal.addEventListener("abort", () => {
       for (const run of this.#held.values()) run.stop(lease.signal.reason);
     });
     this.#sendHeartbeats().catch((error: unknown) => lease.end(new Lost(`the worker is lost: ${String(error)}`)));
     try {
       while (lease.left() && !(this.#isDraining && !this.#held.size)) await this.#poll();
-      if (!lease.left()) warn("the worker has lost its registration, and stops its attempts", lease.signal.reason);
+      if (!lease.left() && !closing.aborted)
+        warn("the worker has lost its registration, and stops its attempts", lease.signal.reason);
     } finally {
       lease.end(new Lost("the worker has stopped"));
       // The end of the registration lets the attempts start elsewhere, so their handlers must have ended.

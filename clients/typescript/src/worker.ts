@@ -5,14 +5,14 @@ import { Client } from "./client.ts";
 import { refuseUnknown } from "./errors.ts";
 import { Link } from "./link.ts";
 import { Shift } from "./shift.ts";
-import { duration, pause, RETRY_DELAY } from "./time.ts";
+import { duration, either, pause, RETRY_DELAY } from "./time.ts";
 
 /** The handler of each task type. It gets the task's JSON input, which is not checked, and returns its JSON result. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Each handler declares the type of its own input.
 export type Handlers = Record<string, (input: any, attempt: Attempt) => unknown>;
 
 export interface WorkerOptions {
-  /** The default is a client of its own. */
+  /** The default is a client of its own. Closing it aborts the running handlers, and ends the worker. */
   client?: Client;
   /** The number of tasks that run concurrently. The default is 4. */
   slots?: number;
@@ -49,8 +49,15 @@ export class Worker {
    */
   async run(): Promise<void> {
     await using cleanup = new AsyncDisposableStack();
-    const { http } = this.#client ?? cleanup.use(new Client());
-    const { signal } = this.#stopping;
+    const { http, open, closing } = this.#client ?? cleanup.use(new Client());
+    const ended = Promise.withResolvers<undefined>();
+    const running = { [Symbol.asyncDispose]: () => ended.promise };
+    open.add(running);
+    cleanup.defer(() => {
+      open.delete(running);
+      ended.resolve(undefined);
+    });
+    const signal = either(this.#stopping.signal, closing);
     const stop = () => this.stop();
     for (const name of ["SIGTERM", "SIGINT"]) {
       if (!process.listeners(name).every((listener) => workerListeners.has(listener))) continue;
@@ -59,14 +66,13 @@ export class Worker {
       cleanup.defer(() => void process.off(name, stop));
     }
     const handler = (input: unknown, attempt: Attempt) => this.#handlers[attempt.kind]?.(input, attempt);
-    const hasEnded = () => signal.aborted || http.closed.aborted;
-    while (!hasEnded()) {
+    while (!signal.aborted) {
       try {
         const shift = new Shift(await Link.open(http, this.#description, signal), handler, this.#description.slots);
-        using _listener = addAbortListener(signal, () => void shift.drain());
-        await shift.serve();
+        using _listener = addAbortListener(this.#stopping.signal, () => void shift.drain());
+        await shift.serve(closing);
       } catch (error) {
-        if (error !== signal.reason && !http.closed.aborted) throw error;
+        if (error !== signal.reason) throw error;
       }
       await pause(RETRY_DELAY, signal);
     }

@@ -117,3 +117,27 @@ test("a worker that is cut off stops its attempts, discards their results, and r
   await using _worker = working(remote, { cut }, 1, 3000);
   assert.equal(await (await client.submit("cut", null, { retries: 100, backoffMs: 1 })).result(), "whole");
 });
+
+test("closing its client aborts a worker's handlers, and ends its registration after them", async (context) => {
+  const warnings = context.mock.method(process, "emitWarning");
+  const events: string[] = [];
+  using link = await proxy(node, (line) => {
+    if (line.startsWith("DELETE /v1/workers/")) events.push("left");
+    return "pass";
+  });
+  await using client = connect();
+  const own = connect({ nodes: link.address });
+  const closed: Handlers[string] = async (_, { signal }) => {
+    events.push("began");
+    await aborted(signal);
+    await client.kv.get("a round trip");
+    events.push((signal.reason as Lost).message);
+  };
+  const running = new Worker({ closed }, { client: own, ttlMs: 60_000 }).run();
+  const task = await client.submit("closed", null, { atMostOnce: true });
+  await until(() => events.length);
+  await own.close();
+  assert.deepEqual([events, warnings.mock.callCount()], [["began", "the client is closed", "left"], 0]);
+  await running;
+  await assert.rejects(task.result(), { state: "lost" });
+});
