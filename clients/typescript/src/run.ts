@@ -93,12 +93,12 @@ export class Run {
       await this.#link.deliver(unlessMoved(isResult ? "complete" : "fail", body), 2 * this.#link.ttlMs);
     } catch (error) {
       if (error instanceof Lost) return;
-      // The attempt must end even so. A handler whose result has reached no node has not failed.
+      // The attempt must end even so. A result that has reached no node is no failure, and a refused one is final.
       const message = `its outcome was not recorded: ${(error as Error).message}`.slice(0, 256).toWellFormed();
       const substitute =
         isResult && mayMove(error)
           ? unlessMoved("release", { fence, message })
-          : unlessMoved("fail", { attempt, fence, message, retry: "retry" in outcome ? outcome.retry : undefined });
+          : unlessMoved("fail", { attempt, fence, message, retry: "retry" in outcome && outcome.retry });
       warn(`${attempt}: ${message}`);
       await this.#link.deliver(substitute, Infinity).catch(() => undefined);
     }

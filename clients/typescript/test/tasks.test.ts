@@ -141,3 +141,12 @@ test("closing its client aborts a worker's handlers, and ends its registration a
   await running;
   await assert.rejects(task.result(), { state: "lost" });
 });
+
+test("a handler whose result is refused does not run again", async () => {
+  await using client = connect();
+  let runs = 0;
+  await using _worker = working(client, { large: () => (runs++, "x".repeat(20 << 20)) });
+  const task = await client.submit("large", null, { retries: 1, backoffMs: 1 });
+  await assert.rejects(task.result(), { state: "failed" });
+  assert.equal(runs, 1);
+});
