@@ -7,7 +7,7 @@
 import { Held, Lost, NotFound, refuseUnknown, type TenureError } from "./errors.ts";
 import { WriteIdentity } from "./idempotency.ts";
 import { type Session, TTL_MS } from "./session.ts";
-import { atMost, duration, either, LONG_POLL, now, pause, RETRY_DELAY } from "./time.ts";
+import { atMost, either, LONG_POLL, now, pause, RETRY_DELAY, waitLimit } from "./time.ts";
 import type { Transport } from "./transport.ts";
 import { bytesOf } from "./values.ts";
 
@@ -142,7 +142,7 @@ export class Guard implements AsyncDisposable {
 export async function claim(primitive: Primitive, fields: object, options: ClaimOptions): Promise<Grant> {
   const { waitMs = 0, ttlMs = TTL_MS, session: shared, signal, ...rest } = options;
   refuseUnknown(rest);
-  const end = now() + duration(waitMs);
+  const end = now() + waitLimit(waitMs);
   // Even a short wait gets the client's timeout to reach the cluster.
   const requestsEnd = Math.max(end, now() + primitive.http.timeoutMs);
   for (;;) {

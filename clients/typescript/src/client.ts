@@ -6,7 +6,7 @@ import { find, type PlaceOptions } from "./place.ts";
 import { Election, Group } from "./primitives.ts";
 import { Session, TTL_MS } from "./session.ts";
 import { type SubmitOptions, Task, Tasks } from "./tasks.ts";
-import { duration, either } from "./time.ts";
+import { either, waitLimit } from "./time.ts";
 import { CLOSED, Transport } from "./transport.ts";
 import { encoded } from "./values.ts";
 
@@ -32,7 +32,7 @@ export class Client implements AsyncDisposable {
     if (typeof options !== "object") throw new TypeError("give the addresses as an option, as in { nodes }");
     const { nodes, token, ca, context, timeoutMs = 10_000, ...rest } = options;
     refuseUnknown(rest);
-    this.http = new Transport(find({ nodes, token, ca, context }), duration(timeoutMs));
+    this.http = new Transport(find({ nodes, token, ca, context }), waitLimit(timeoutMs));
     this.kv = new Kv(this.http);
     this.#tasks = new Tasks(this.http);
   }

@@ -7,7 +7,7 @@ import { Ends } from "./ends.ts";
 import { Invalid, refuseEmpty, refuseUnknown, TaskFailed, TenureError, Unavailable, warn } from "./errors.ts";
 import { duration } from "./time.ts";
 import type { Transport } from "./transport.ts";
-import { decoded, fromJson, toJson } from "./values.ts";
+import { decoded, exact, fromJson, toJson } from "./values.ts";
 
 export interface SubmitOptions {
   /** An idempotency key. A second submission with it returns the first task, or throws `Conflict` if that differs. */
@@ -106,7 +106,9 @@ export class Tasks {
       once_key: key ?? `${kind.slice(0, 100).toWellFormed()}#auto-${randomUUID().replaceAll("-", "")}`,
       // The task waits even if no worker runs its type yet.
       queue: true,
-      ...{ retries, priority, needs, tenant, limits, headers, one_per: onePer },
+      retries: retries === undefined ? undefined : exact(retries, "a number of retries"),
+      priority: priority === undefined ? undefined : exact(priority, "a priority"),
+      ...{ needs, tenant, limits, headers, one_per: onePer },
       ...{
         backoff_ms: ms(backoffMs),
         backoff_max_ms: ms(backoffMaxMs),

@@ -42,10 +42,15 @@ export function either(signal: AbortSignal, other: AbortSignal | undefined): Abo
   return other ? AbortSignal.any([signal, other]) : signal;
 }
 
-/** Returns a duration that the caller has given, rounded up. */
+/** Returns a duration that the caller has given, rounded up. JSON would turn `Infinity` into the default. */
 export function duration(ms: number): number {
-  if (typeof ms !== "number" || !(ms >= 0)) throw new TypeError(`${ms} is not a number of milliseconds`);
+  if (!Number.isFinite(ms) || ms < 0) throw new TypeError(`${ms} is not a number of milliseconds`);
   return Math.ceil(ms);
+}
+
+/** Returns the limit of a wait in this process, which may be `Infinity`. */
+export function waitLimit(ms: number): number {
+  return ms === Infinity ? ms : duration(ms);
 }
 
 /** The time for which a long poll waits at a node. It is short, because a frozen node hides changes for that long. */

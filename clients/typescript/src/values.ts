@@ -46,10 +46,10 @@ export function textOf(bytes: Uint8Array): string {
   return UTF8.decode(bytes);
 }
 
-/** Returns a revision that the caller has given, unless it may have been rounded. */
-export function exact(revision: number): number {
-  if (!Number.isSafeInteger(revision)) throw new TypeError(`${revision} is not a revision`);
-  return revision;
+/** Returns an integer that the caller has given, unless it may have been rounded or is infinite. */
+export function exact(integer: number, what = "a revision"): number {
+  if (!Number.isSafeInteger(integer)) throw new TypeError(`${integer} is not ${what}`);
+  return integer;
 }
 
 /** Returns the input or result of a task as JSON. `undefined` is the empty string. */

@@ -6,6 +6,7 @@ import { refuseUnknown } from "./errors.ts";
 import { Link } from "./link.ts";
 import { Shift } from "./shift.ts";
 import { duration, either, pause, RETRY_DELAY } from "./time.ts";
+import { exact } from "./values.ts";
 
 /** The handler of each task type. It gets the task's JSON input, which is not checked, and returns its JSON result. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Each handler declares the type of its own input.
@@ -34,6 +35,7 @@ export class Worker {
   constructor(handlers: Handlers, options: WorkerOptions = {}) {
     const { client, slots = 4, ttlMs = 10_000, name, labels, ...rest } = options;
     refuseUnknown(rest);
+    exact(slots, "a number of slots");
     const kinds = Object.keys(handlers);
     const wrong = kinds.find((kind) => typeof handlers[kind] !== "function");
     if (wrong !== undefined) throw new TypeError(`the handler of \`${wrong}\` is not a function`);

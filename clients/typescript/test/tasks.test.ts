@@ -150,3 +150,12 @@ test("a handler whose result is refused does not run again", async () => {
   await assert.rejects(task.result(), { state: "failed" });
   assert.equal(runs, 1);
 });
+
+test("a number that JSON would turn into the default is refused", async () => {
+  await using client = connect();
+  for (const name of ["retries", "priority", "keepMs", "timeoutMs"]) {
+    await assert.rejects(client.submit("kind", null, { [name]: Infinity }), /Infinity is not a/);
+  }
+  await assert.rejects(client.session({ ttlMs: Infinity }), /Infinity is not a/);
+  assert.throws(() => new Worker({}, { slots: Infinity }), /Infinity is not a/);
+});
