@@ -2,7 +2,7 @@
 //
 // New tasks get a poll immediately. If that leaves many small polls, they are aborted, so that their tasks are merged.
 
-import { Lost } from "./errors.ts";
+import { Lost, Unavailable } from "./errors.ts";
 import { abortable, LONG_POLL } from "./time.ts";
 import type { Transport } from "./transport.ts";
 
@@ -93,18 +93,22 @@ export class Ends {
       return [...byId.values()].flat();
     } catch (error) {
       if (poll.signal.aborted) return waiters;
-      if (byId.size > 1 && !(error instanceof Lost)) {
+      if (byId.size > 1 && !(error instanceof Lost || error instanceof Unavailable)) {
         // The error may concern a single task, such as one that the token must not read.
         return (await Array.fromAsync(byId.values(), (same) => this.#settle(same, 0, poll))).flat();
       }
-      const isReplaced = error instanceof Lost && error.code === "no-session";
-      for (const { id, reject } of waiters)
-        reject(isReplaced ? new Lost(`${id} is from before a restore or rebuild`) : error);
+      for (const { id, reject } of waiters) reject(errorFor(id, error));
       return [];
     } finally {
       clearInterval(check);
     }
   }
+}
+
+/** Returns the error of a request for a task. A node refuses the id of another cluster as it would refuse a session. */
+export function errorFor(id: string, error: unknown): unknown {
+  if (!(error instanceof Lost && error.code === "no-session")) return error;
+  return new Lost(`${id} is from before a restore or rebuild`, { maybeApplied: error.maybeApplied });
 }
 
 /** The maximum number of tasks in one poll, which lists them in its URL. */

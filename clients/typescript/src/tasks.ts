@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { current } from "./attempt.ts";
 import { Batcher } from "./batcher.ts";
-import { Ends } from "./ends.ts";
+import { Ends, errorFor } from "./ends.ts";
 import { Invalid, refuseEmpty, refuseUnknown, TaskFailed, TenureError, Unavailable, warn } from "./errors.ts";
 import { duration } from "./time.ts";
 import type { Transport } from "./transport.ts";
@@ -78,7 +78,10 @@ export class Task<R = unknown> {
 
   /** Cancels the task. Throws if it has already finished. */
   async cancel(reason = ""): Promise<void> {
-    await this.#tasks.http.send("POST", `/v1/tasks/${this.id}/cancel`, { body: { reason }, cluster: this.#cluster });
+    const request = { body: { reason }, cluster: this.#cluster };
+    await this.#tasks.http.send("POST", `/v1/tasks/${this.id}/cancel`, request).catch((error: unknown) => {
+      throw errorFor(this.id, error);
+    });
   }
 }
 

@@ -31,7 +31,9 @@ test("after a restore, guards and tasks are lost, and a watch yields a new snaps
   assert.deepEqual([isSnapshot, changes.map(({ key }) => key)], [true, ["old"]]);
   await aborted(guard.signal);
   await assert.rejects(client.kv.txn({ when: [txn.held(guard)] }), Lost);
-  await assert.rejects(task.result(), Lost);
+  const replaced = { name: "Lost", message: `${task.id} is from before a restore or rebuild` };
+  await assert.rejects(task.result(), replaced);
+  await assert.rejects(task.cancel(), replaced);
   assert.ok((await client.lock("l", { ttlMs: 60_000 })).fence > guard.fence);
   await client.close();
 });

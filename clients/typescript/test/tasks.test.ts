@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type Client, Conflict, Fatal, type Handlers, Invalid, Lost, Worker } from "../src/index.ts";
+import { type Client, Conflict, Fatal, type Handlers, Invalid, Lost, Unavailable, Worker } from "../src/index.ts";
 import { aborted, cluster, proxy, tenure, until } from "./cluster.ts";
 
 const { nodes, connect } = await cluster(1);
@@ -158,4 +158,17 @@ test("a number that JSON would turn into the default is refused", async () => {
   }
   await assert.rejects(client.session({ ttlMs: Infinity }), /Infinity is not a/);
   assert.throws(() => new Worker({}, { slots: Infinity }), /Infinity is not a/);
+});
+
+test("waits for results fail together if no node has ever responded", async () => {
+  using dead = await proxy(node, () => "refuse");
+  await using client = connect({ nodes: dead.address, timeoutMs: 100 });
+  const failure = (id: string) =>
+    client
+      .task(id)
+      .result()
+      .catch((error: unknown) => error);
+  const [first, second] = await Promise.all([failure("t1"), failure("t2")]);
+  assert.ok(first instanceof Unavailable);
+  assert.equal(first, second);
 });
