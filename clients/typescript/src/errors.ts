@@ -78,6 +78,11 @@ export function errorOf({ code, detail, hint, maybe_applied }: Problem): TenureE
   return new (CLASSES[code] ?? TenureError)(detail, { code, hint: hint ?? undefined, maybeApplied: maybe_applied });
 }
 
+/** Returns true if the same request may succeed later. */
+export function isTransient(error: unknown): boolean {
+  return error instanceof Unavailable || (error instanceof TenureError && error.code === "internal");
+}
+
 /** Returns true for an error that a node of another cluster may cause, so that it is final only from a majority. */
 export function isRefusal(error: unknown): boolean {
   return error instanceof TenureError && (error.code === "unauthorized" || error.code === "config");

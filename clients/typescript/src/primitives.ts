@@ -118,10 +118,16 @@ export class Group {
     return new Membership(await claim(this.#primitive, encoded(value), { ...options, waitMs }));
   }
 
-  /** Stays in the group through outages, and joins again whenever the membership has ended. It does not wait. */
-  register(value: string | Uint8Array = "", { ttlMs = TTL_MS, ...rest }: { ttlMs?: number } = {}): Registration {
+  /**
+   * Stays in the group through outages, and joins again whenever the membership has ended. Throws if the cluster refuses
+   * the first try. If the cluster is unavailable, this returns after the client's timeout, and joins later.
+   */
+  async register(
+    value: string | Uint8Array = "",
+    { ttlMs = TTL_MS, ...rest }: { ttlMs?: number } = {},
+  ): Promise<Registration> {
     refuseUnknown(rest);
-    return new Registration(this.#primitive, encoded(value), duration(ttlMs), this.#registrations);
+    return await new Registration(this.#primitive, encoded(value), duration(ttlMs), this.#registrations).tried;
   }
 
   /** Returns the members, in the order in which they joined. */

@@ -4,7 +4,7 @@
 // while the cluster has no master, so a member that keeps renewing the same session stays listed through an outage.
 
 import type { Primitive } from "./claims.ts";
-import { TenureError, Unavailable, warn } from "./errors.ts";
+import { isTransient, TenureError, Unavailable, warn } from "./errors.ts";
 import { WriteIdentity } from "./idempotency.ts";
 import { endSession, openSession, pathOf, type SessionView } from "./session.ts";
 import { atMost, pause, RETRY_DELAY } from "./time.ts";
@@ -15,7 +15,10 @@ export class Registration implements AsyncDisposable {
   readonly #primitive: Primitive;
   readonly #stopped = new AbortController();
   readonly #ended: Promise<void>;
+  readonly #tried = Promise.withResolvers<this>();
   #opened: Reply<SessionView> | undefined;
+  /** @internal Settles after the first try to join. If the cluster has refused that, the registration has ended. */
+  readonly tried: Promise<this> = this.#tried.promise;
 
   /** @internal */
   constructor(primitive: Primitive, value: object, ttlMs: number, active: Set<AsyncDisposable>) {
@@ -37,16 +40,21 @@ export class Registration implements AsyncDisposable {
   async #keep(value: object, ttlMs: number): Promise<void> {
     const { http, path } = this.#primitive;
     const isStopped = () => this.#stopped.signal.aborted || http.closed.aborted;
-    for (let hasFailed = false; !isStopped();) {
+    for (let isFirst = true, hasFailed = false; isFirst || !isStopped(); isFirst = false) {
       let delay = Math.min(ttlMs / 4, INTERVAL_MAX);
       try {
         await this.#reconcile(value, ttlMs);
         hasFailed = false;
       } catch (error) {
+        if (isFirst && !isTransient(error) && (error as TenureError).code !== "no-session") {
+          this.#tried.reject(error);
+          break;
+        }
         if (!hasFailed && !isStopped()) warn(`cannot confirm the membership at ${path}, and keeps trying`, error);
         hasFailed = true;
         delay = error instanceof Unavailable ? RETRY_DELAY : INTERVAL_MAX;
       }
+      this.#tried.resolve(this);
       await pause(delay, this.#stopped.signal);
     }
     if (this.#opened) await endSession(http, this.#opened);

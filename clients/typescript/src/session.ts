@@ -4,7 +4,7 @@
 // locks after it, so the client ends it in the background, and keeps trying until a node responds.
 
 import { hostname } from "node:os";
-import { Lost, type TenureError, Unavailable } from "./errors.ts";
+import { isTransient, Lost } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { atMost, duration, now, pause } from "./time.ts";
 import type { Reply, Transport } from "./transport.ts";
@@ -81,7 +81,7 @@ export class Session implements AsyncDisposable {
         reply = await this.#http.hedge("PUT", path, { cluster, signal, timeoutMs: this.#lease.left() });
         this.#lease.extend(reply.sentAt + reply.json.valid_for_ms);
       } catch (error) {
-        if (error instanceof Unavailable || (error as TenureError).code === "internal") continue;
+        if (isTransient(error)) continue;
         this.#lease.end(new Lost(`the session ${this.id} has ended: ${(error as Error).message}`));
       }
     }

@@ -6,7 +6,7 @@
 // has served it in each request, and chooses again only when most of its addresses lead elsewhere, as after a restore.
 
 import { Connections } from "./connections.ts";
-import { isRefusal, Lost, TenureError, Unavailable } from "./errors.ts";
+import { isRefusal, isTransient, Lost, TenureError, Unavailable } from "./errors.ts";
 import type { WriteIdentity } from "./idempotency.ts";
 import type { Place } from "./place.ts";
 import { either, now, pause, RETRY_DELAY } from "./time.ts";
@@ -116,7 +116,7 @@ export class Transport {
           resolve(await this.ask<T>(node, method, path, { ...request, signal }, Math.min(end - now(), SHARE_FIRST)));
           return;
         } catch (error) {
-          if (error instanceof Unavailable || (error as TenureError).code === "internal") failure = error;
+          if (isTransient(error)) failure = error;
           else if (isRefusal(error) && ++refusals <= nodes.length / 2) return;
           else throw error;
         }

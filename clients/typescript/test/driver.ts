@@ -40,8 +40,8 @@ async function run(report: (text: string) => void, stop: AbortSignal, [action, n
   } else if (action === "join") {
     await hold(client.group(name).join(value, { ttlMs }));
   } else if (action === "register") {
-    await using _registration = client.group(name).register(value, { ttlMs });
-    await once(stop, "abort");
+    await using _registration = await client.group(name).register(value, { ttlMs });
+    if (!stop.aborted) await once(stop, "abort");
   } else {
     throw new Error(`${String(action)} is not an action`);
   }

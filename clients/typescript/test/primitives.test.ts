@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Held, Lost, txn } from "../src/index.ts";
+import { Held, type Holder, Lost, txn } from "../src/index.ts";
 import { aborted, cluster, LONG, next, proxy, tenure, until } from "./cluster.ts";
 
 const { nodes, connect } = await cluster(1);
@@ -117,12 +117,40 @@ test("a group is watched, and a transaction depends on the session of a member",
 test("a registration joins again", async () => {
   await using client = connect();
   const group = client.group("registered");
-  const registration = group.register("a", { ttlMs });
-  await until(async () => (await group.members()).length);
+  const registration = await group.register("a", { ttlMs });
   const [first] = await group.members();
   assert.ok(first);
   await tenure("session", "kill", first.session);
   await until(async () => (await group.members()).some(({ fence }) => fence > first.fence));
   await registration.leave();
   assert.deepEqual(await group.members(), []);
+});
+
+test("a registration throws a refusal, but outlasts an outage", async () => {
+  await using client = connect();
+  const group = client.group("late");
+  await assert.rejects(group.register("x".repeat(65 * 1024), { ttlMs }), { code: "too-large" });
+  let isCut = true;
+  using link = await proxy(node, () => (isCut ? "refuse" : "pass"));
+  await using remote = connect({ nodes: link.address, timeoutMs: 2000 });
+  await using _registration = await remote.group("late").register("a", { ttlMs });
+  isCut = false;
+  await until(async () => (await group.members()).length);
+});
+
+test("lists and watches of a group have the members of all pages", async () => {
+  await using client = connect();
+  await using session = await client.session({ ttlMs });
+  const group = client.group("large");
+  // A page has at most 1 MiB.
+  const join = async () => (await group.join("x".repeat(60_000), { session })).fence;
+  const fences = (await Promise.all(Array.from({ length: 20 }, join))).sort((one, other) => one - other);
+  assert.ok(((await (await fetch(`http://${node}/v1/groups/large`)).json()) as { next?: string }).next);
+  const fencesOf = (members: Holder[]) => members.map(({ fence }) => fence);
+  assert.deepEqual(fencesOf(await group.members()), fences);
+  const watch = group.watch();
+  assert.deepEqual(fencesOf((await next(watch)).joined), fences);
+  const last = await join();
+  const { members, joined, left } = await next(watch);
+  assert.deepEqual([members, joined, left].map(fencesOf), [[...fences, last], [last], []]);
 });
