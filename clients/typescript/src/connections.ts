@@ -23,7 +23,7 @@ export class Connections {
   readonly #place: Place;
   // A node closes a connection that has been idle for a minute.
   readonly #plain = new http.Agent({ keepAlive: true, timeout: 30_000 });
-  readonly #encrypted = new https.Agent({ keepAlive: true, timeout: 30_000 });
+  readonly #encrypted = new https.Agent({ keepAlive: true, timeout: 30_000, rejectUnauthorized: true });
   readonly #targets = new Map<string, https.RequestOptions>();
 
   constructor(place: Place) {
