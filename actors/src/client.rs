@@ -1,7 +1,7 @@
 //! The actor that drives the client, and the handle through which the application makes calls.
 //!
-//! The client itself is a state machine in `tenure_protocol::client`. `ClientHandle::ask` numbers a call and sends it to the
-//! actor. `ClientActor::step` passes it to the state machine, and returns the result when the event `Completed`
+//! The client itself is a state machine in `tenure_protocol::client`. `ClientHandle::ask` numbers a call and sends it
+//! to the actor. `ClientActor::step` passes it to the state machine, and returns the result when the event `Completed`
 //! arrives. To *keep* a session is to open it and renew it until it ends.
 //!
 //! # Invariants

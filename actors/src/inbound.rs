@@ -1,8 +1,8 @@
 //! Passes events and messages from the links to the state machines.
 //!
 //! Each process runs one such loop. It takes the events of all links from one inbox: a message has arrived, a link has
-//! opened or closed, or a peer seems to be dead. `tenure_protocol::route` decides which state machines need an event, and
-//! `Outbound::deliver` puts it into their mailboxes. The messages of sharded actors go to the router instead. The
+//! opened or closed, or a peer seems to be dead. `tenure_protocol::route` decides which state machines need an event,
+//! and `Outbound::deliver` puts it into their mailboxes. The messages of sharded actors go to the router instead. The
 //! *connector* is the actor that decides which nodes to dial.
 //!
 //! # Invariants

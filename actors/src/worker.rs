@@ -1,6 +1,6 @@
-//! The actor that drives the worker's state machine (`tenure_protocol::worker`). That state machine decides which attempts run
-//! on this node, and the application's [`Executor`] runs them. This actor passes the decisions to the executor, and a
-//! `ResultReporter` brings each outcome back.
+//! The actor that drives the worker's state machine (`tenure_protocol::worker`). That state machine decides which
+//! attempts run on this node, and the application's [`Executor`] runs them. This actor passes the decisions to the
+//! executor, and a `ResultReporter` brings each outcome back.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * Tenure itself uses only the exit codes in [`tenure_cli::shell::exit::EXIT_CODES`]. A verb that runs a command also passes
-//!   on the exit code of the command.
+//! * Tenure itself uses only the exit codes in [`tenure_cli::shell::exit::EXIT_CODES`]. A verb that runs a command also
+//!   passes on the exit code of the command.
 //! * An error that a verb returns is printed once, by `exit_code` or `step`.
 
 use std::process::ExitCode;

@@ -87,9 +87,9 @@ impl ClassDirectory {
     /// Writes excerpts durably. All drafts are written and synced before the first one is renamed, so a full disk
     /// changes nothing.
     ///
-    /// `tenure_platform::files::Draft` does not fit here. Its `replace_durably` syncs and renames in one step, so an excerpt
-    /// could replace a damaged segment before the segment's other excerpts are durable. And a `Draft` keeps its file
-    /// open until the rename, which would take one file descriptor for each damaged range of a segment.
+    /// `tenure_platform::files::Draft` does not fit here. Its `replace_durably` syncs and renames in one step, so an
+    /// excerpt could replace a damaged segment before the segment's other excerpts are durable. And a `Draft` keeps its
+    /// file open until the rename, which would take one file descriptor for each damaged range of a segment.
     pub(super) fn publish(&self, excerpts: &[Excerpt]) -> io::Result<()> {
         let drafts = || excerpts.iter().zip((0..excerpts.len()).map(|index| self.path.join(format!("{DRAFT}{index}"))));
         drafts()

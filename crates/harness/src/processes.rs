@@ -479,8 +479,8 @@ impl Processes {
         self.folder.join(format!("{}.unreachable", self.nodes[index].label))
     }
 
-    /// Returns the directory in which a test puts the files that inject [conditions](tenure_platform::conditions) into a node,
-    /// such as a slow log or stalled writes.
+    /// Returns the directory in which a test puts the files that inject [conditions](tenure_platform::conditions) into
+    /// a node, such as a slow log or stalled writes.
     #[must_use]
     pub fn conditions_directory(&self, index: usize) -> PathBuf {
         self.folder.join(format!("{}.conditions", self.nodes[index].label))

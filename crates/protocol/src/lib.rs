@@ -16,7 +16,7 @@
 //!
 //! The other modules have the messages, effects and helpers that these machines share.
 //!
-//! The data that these machines replicate is the crate [`state`]. It is re-exported here with its basic modules.
+//! The data that these machines replicate is the crate [`tenure_state`]. Its basic modules are re-exported here.
 
 pub mod access;
 pub mod archive;

@@ -95,8 +95,8 @@ pub struct Client {
     claim_permits: Arc<Semaphore>,
     /// If this client was given to a task's handler, the worker slot of that attempt. See `lending`.
     pub(crate) slot: Slot,
-    /// The [depth](tenure_protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
-    /// handlers that wait for its current message in a chain of nested calls. It is zero for an attempt or a turn.
+    /// The [depth](tenure_protocol::sharding::Callers::depth) of the actor to which this client was given: the number
+    /// of handlers that wait for its current message in a chain of nested calls. It is zero for an attempt or a turn.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
     /// The caches that all clients of this backend share.

@@ -9,8 +9,8 @@
 //! from a node that hands over its files, which then get more disk space. A caller with `is_member` knows the cluster's
 //! secret, and is trusted. Any other caller is a worker that has joined with a token.
 //!
-//! The state machine is the one in `tenure_protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
-//! an input, and `self.call` sends an input and waits for the response.
+//! The state machine is the one in `tenure_protocol::files`. `self.machine()` gives direct access to it, `self.step`
+//! sends it an input, and `self.call` sends an input and waits for the response.
 //!
 //! # Invariants
 //!

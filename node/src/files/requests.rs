@@ -1,7 +1,7 @@
 //! The requests of the state machine, carried out on the disk, in the store, at other nodes and in the cluster.
 //!
-//! The machine (`tenure_protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there, and
-//! `driver` calls `perform` and gives the response back to the machine.
+//! The machine (`tenure_protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there,
+//! and `driver` calls `perform` and gives the response back to the machine.
 //!
 //! For example, to copy an output to a voter, the machine emits `Have`, which asks the voter if it has the file, and
 //! then `Put`, which sends it. `perform` is one large `match`, whose arms are grouped by the place that they reach:

@@ -12,8 +12,8 @@
 //! 4. The program sends the result (`finish`), and the handler returns it. If the program leaves or is silent for too
 //!    long, the attempt fails or is handed back to the master.
 //!
-//! State machines in `tenure_protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and leases,
-//! [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
+//! State machines in `tenure_protocol::worker` make the decisions: `Workers`, which `tell` reaches, about sessions and
+//! leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
 //!
 //! If an attempt is cancelled, its handler must not return while the program may still run it. So the handler waits
 //! for up to one lease, and this file sends it two signals through `RelayTiming`: `still_runs` restarts that wait, and

@@ -1,4 +1,5 @@
-//! The lines of the [audit log](tenure_security::audit) for commands, for the orders of operators, and for refused requests.
+//! The lines of the [audit log](tenure_security::audit) for commands, for the orders of operators, and for refused
+//! requests.
 //!
 //! The audit log records who has run a command (a task that runs a program) or stopped work. The SDK client that serves
 //! an HTTP request calls `witness` before each call to the cluster. It later passes the call's result to the function

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use crate::http::HttpState;
 
 impl HttpState {
-    /// Runs `read` as an [`tenure_actors::Inspection`]. `None` if this node does not hold the log, or does not respond in
-    /// time.
+    /// Runs `read` as an [`tenure_actors::Inspection`]. `None` if this node does not hold the log, or does not respond
+    /// in time.
     ///
     /// No token limits `read`. The caller shows the result only to a request that may see it.
     pub(crate) async fn inspect<T: Send + 'static>(

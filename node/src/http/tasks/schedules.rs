@@ -1,8 +1,8 @@
 //! The routes under `/v1/schedules`.
 //!
 //! A schedule submits a task repeatedly, like a cron job. These handlers convert between the JSON types of the crate
-//! `api` and the types of the replicated state, which have the prefix `tenure_state::` here. `state.answer(..)` awaits a call
-//! to the cluster, and converts its error.
+//! `api` and the types of the replicated state, which have the prefix `tenure_state::` here. `state.answer(..)` awaits
+//! a call to the cluster, and converts its error.
 //!
 //! Each handler checks the caller's permissions through its client: `state.client(..)` is restricted to what the
 //! request's token allows. `admission` answers further questions about that token, such as whether its prefix `covers`

@@ -2,7 +2,8 @@
 //!
 //! The replicated state describes a task in two parts. The `TaskView` has the basics, such as its state and history,
 //! and the `TaskDetails` have the rest, such as its options, job and progress. `task_answer.rs` builds the response
-//! from the view, and calls this file to add the details. The fields of `tenure_api::types::Task` document their meanings.
+//! from the view, and calls this file to add the details. The fields of `tenure_api::types::Task` document their
+//! meanings.
 
 use tenure_api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
 use tenure_sdk::tasks::{held_tasks, summary};

@@ -7,8 +7,8 @@
 //!
 //! A task is *acknowledged* once a client has received the response to its submission. For the check of
 //! linearizability, each call is converted into an *act*: an operation on a simple model, with the times of its start
-//! and end. A key is modelled as a *register*, a single value that is read and written. `tenure_protocol::linearizability`
-//! then searches for an order of the acts that explains all responses.
+//! and end. A key is modelled as a *register*, a single value that is read and written.
+//! `tenure_protocol::linearizability` then searches for an order of the acts that explains all responses.
 //!
 //! # Invariants
 //!

@@ -1,9 +1,9 @@
 //! A record of everything that clients and workers can see: every call with its response, and every start of an
 //! attempt.
 //!
-//! The record does not use the log. At the end of a run, `tenure_protocol::linearizability` checks if one register per key and
-//! one task per id could have given these responses. So it finds bugs that all replicas share, which a comparison of
-//! replicas cannot find.
+//! The record does not use the log. At the end of a run, `tenure_protocol::linearizability` checks if one register per
+//! key and one task per id could have given these responses. So it finds bugs that all replicas share, which a
+//! comparison of replicas cannot find.
 //!
 //! # Invariants
 //!

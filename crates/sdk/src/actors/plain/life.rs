@@ -43,8 +43,8 @@ pub(in crate::actors) struct ActorLifecycle {
     pub(super) failure: CallbackLock,
     /// True if the instance has stopped gracefully, which means that `post_stop` has succeeded.
     pub(super) has_stopped_in_order: AtomicBool,
-    /// The [depth](tenure_protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
-    /// batch are nested. A call from outside an actor has depth zero.
+    /// The [depth](tenure_protocol::sharding::Callers::depth) of its last message: how deeply the calls in that
+    /// message's batch are nested. A call from outside an actor has depth zero.
     pub(super) depth: Arc<AtomicU8>,
     intake: Mutex<Intake>,
 }

@@ -258,8 +258,8 @@ impl<M> std::fmt::Debug for ShardedActors<M> {
     }
 }
 
-/// Returns the [depth](tenure_protocol::sharding::Callers::depth) of a call that the current Tokio task makes, if that task is
-/// running a callback of an actor, such as its message handler.
+/// Returns the [depth](tenure_protocol::sharding::Callers::depth) of a call that the current Tokio task makes, if that
+/// task is running a callback of an actor, such as its message handler.
 fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())
 }

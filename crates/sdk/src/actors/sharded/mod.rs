@@ -1,7 +1,7 @@
 //! Sharded actors: ordinary ractor actors, one for each key, spread over the nodes that host their kind.
 //!
-//! `tenure_protocol::sharding` makes the decisions, in two state machines: the host and the sender. The modules here drive
-//! them.
+//! `tenure_protocol::sharding` makes the decisions, in two state machines: the host and the sender. The modules here
+//! drive them.
 //!
 //! * On a node that runs actors, `hosting` drives the host. `instance` is one running actor, and `trouble` reports
 //!   actors that fail or are stuck.

@@ -4,8 +4,8 @@
 //! at intervals, and `watch` returns when they exceed the limit, so that the caller can kill them. The *leader* is the
 //! command's first process, which leads its Unix session. A *mark* is a number that all its descendants inherit.
 //!
-//! `watch` asks a `Pacer` for a turn, and the pacer runs `sampled` on another thread. Where `tenure_platform::is_portable` is
-//! true, as on macOS, no samples are taken.
+//! `watch` asks a `Pacer` for a turn, and the pacer runs `sampled` on another thread. Where
+//! `tenure_platform::is_portable` is true, as on macOS, no samples are taken.
 //!
 //! # Invariants
 //!

@@ -24,8 +24,8 @@ use tenure_state::{NewChildren, Remedy, StepAction, When};
 use crate::http::tasks::task::{check_payloads, in_batch};
 use crate::http::tasks::workers::gather;
 
-/// A [`StoreStep`](tenure_api::types::StoreStep) whose effects are still unparsed JSON. As a parsed JSON tree, they would take
-/// many times their size.
+/// A [`StoreStep`](tenure_api::types::StoreStep) whose effects are still unparsed JSON. As a parsed JSON tree, they
+/// would take many times their size.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Report {
