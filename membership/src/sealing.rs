@@ -49,7 +49,7 @@ impl Sealing {
         let reason = if is_other_secret { "another secret" } else { why.as_str() };
         if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.
-            warn!(target: "tenure_security", %from, %why, "gossip is dropped");
+            warn!(target: "tenure::security", %from, %why, "gossip is dropped");
         }
         None
     }
