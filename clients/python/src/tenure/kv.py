@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from .coordination.guards import AsyncSession
     from .sessions import Session
 
+#: The default of ``revision``. It differs from ``None``, which a caller easily passes for a key that was not found.
+_ANY_REVISION: Any = ...
+
 
 @dataclass(frozen=True)
 class Value:
@@ -71,19 +74,20 @@ class Kv:
         key: str,
         value: str | bytes,
         *,
-        revision: int | None = None,
+        revision: int | None = _ANY_REVISION,
         absent: bool = False,
         session: Session | None = None,
         ttl: float | timedelta | None = None,
     ) -> int:
         """Set a key and return its new revision.
 
-        With ``revision``, the key must currently have that revision. With ``absent``, it must not exist. Otherwise,
-        :class:`Conflict` is raised. The key is removed when its ``session`` ends, or after ``ttl`` seconds.
+        With ``revision``, the key must currently have that revision, which is 0 if it does not exist. With ``absent``,
+        it must not exist. Otherwise, :class:`Conflict` is raised. The key is removed when its ``session`` ends, or
+        after ``ttl`` seconds.
         """
         headers = {"Content-Type": "application/octet-stream", **cluster_header(cluster_of(session))}
-        if revision is not None:
-            headers["If-Match"] = str(revision)
+        if revision is not None or not absent:
+            headers.update(_if_match(revision))
         if absent:
             headers["If-None-Match"] = "*"
         options = [f"session={session.id}"] if session else []
@@ -91,10 +95,9 @@ class Kv:
         path = f"/v1/kv/{escape(key)}" + ("?" + "&".join(options) if options else "")
         return int(self._http.send("PUT", path, _body(value), headers=headers).json()["revision"])
 
-    def delete(self, key: str, *, revision: int | None = None) -> bool:
+    def delete(self, key: str, *, revision: int | None = _ANY_REVISION) -> bool:
         """Remove a key. Returns false if it did not exist."""
-        headers = {} if revision is None else {"If-Match": str(revision)}
-        return self._http.delete(f"/v1/kv/{escape(key)}", headers=headers)
+        return self._http.delete(f"/v1/kv/{escape(key)}", headers=_if_match(revision))
 
     def txn(
         self, *, when: Iterable[Condition] = (), then: Iterable[Operation] = (), or_else: Iterable[Operation] = ()
@@ -185,7 +188,7 @@ class AsyncKv:
         key: str,
         value: str | bytes,
         *,
-        revision: int | None = None,
+        revision: int | None = _ANY_REVISION,
         absent: bool = False,
         session: AsyncSession | None = None,
         ttl: float | timedelta | None = None,
@@ -194,7 +197,7 @@ class AsyncKv:
         owner = session._session if session else None
         return await self._pool.call(self._kv.put, key, value, revision=revision, absent=absent, session=owner, ttl=ttl)
 
-    async def delete(self, key: str, *, revision: int | None = None) -> bool:
+    async def delete(self, key: str, *, revision: int | None = _ANY_REVISION) -> bool:
         """Remove a key. Returns false if it did not exist."""
         return await self._pool.call(self._kv.delete, key, revision=revision)
 
@@ -265,6 +268,12 @@ def _body(value: object) -> bytes | dict[str, Any]:
 
 def _value(key: str, entry: Any) -> Value:
     return Value(key, decoded(entry, "value"), entry["revision"])
+
+
+def _if_match(revision: int | None) -> dict[str, str]:
+    if revision is None:
+        raise TypeError("`revision=None` would check nothing; pass 0 for a key that does not exist, or leave it out")
+    return {} if revision is _ANY_REVISION else {"If-Match": str(revision)}
 
 
 def _revision(reply: Reply) -> int:

@@ -25,6 +25,19 @@ def with_client(test):
 
 class Primitives(SharedCluster):
     @with_client
+    async def test_a_revision_of_none_does_not_lift_the_condition(self, client):
+        await client.kv.put(self.name, "first", revision=None, absent=True)
+        with self.assertRaisesRegex(TypeError, "would check nothing"):
+            await client.kv.put(self.name, "second", revision=None)
+        with self.assertRaisesRegex(TypeError, "would check nothing"):
+            await client.kv.delete(self.name, revision=None)
+        with self.assertRaises(tenure.Conflict):
+            await client.kv.put(self.name, "second", revision=0)
+        assert (await client.kv.get(self.name)).text == "first"
+        assert await client.kv.delete(self.name)
+        await client.kv.put(self.name, "third", revision=0)
+
+    @with_client
     async def test_a_group_an_election_and_keys_share_a_session(self, client):
         group, election = client.group(self.name), client.election(self.name)
         changes, leaders = group.watch(), election.watch()
